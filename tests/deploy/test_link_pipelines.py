@@ -3,23 +3,20 @@
 import collections
 import io
 import json
-import signal
-import subprocess
 from contextlib import contextmanager
 
 import pytest
 from confluent_kafka import ElectionType, TopicPartition
 from confluent_kafka.admin import NewTopic
 from link import batches
-from link.sites import WAIT_S, Link, Site, eventually, http, kill, numbered, running, send
+from link.sites import WAIT_S, Link, Site, eventually, kill, numbered, running, send
+from link.workers import database_sink, running_database, worker_on
 from link.workload import repeating, transact
 
 import postgres
 from apache_kafka import Kafka
-from harness import tools
 from harness.kafka import only_result
 from harness.prometheus import Broker
-from ports import free_port
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("link-pipelines")]
 
@@ -65,14 +62,8 @@ def west(tmp_path):
 @pytest.fixture
 def database(tmp_path):
     """Its port. Both sites write to it."""
-    port = free_port()
-    with subprocess.Popen(postgres.command(tmp_path / "postgres", port)) as process:
-        try:
-            eventually(lambda: postgres.is_ready(port))
-            postgres.sql(port, TABLES)
-            yield port
-        finally:
-            process.send_signal(signal.SIGINT)
+    with running_database(tmp_path / "postgres", TABLES) as port:
+        yield port
 
 
 @pytest.fixture
@@ -85,86 +76,15 @@ def link(east, west):
     return link
 
 
-class Worker:
-    def __init__(self, url, process):
-        self.url, self.process = url, process
-
-    def create_connectors(self, database):
-        sink = {
-            "connector.class": "io.ottla.connect.JdbcSinkConnector",
-            "connection.url": f"jdbc:postgresql://127.0.0.1:{database}/{postgres.DATABASE}",
-            "connection.user": postgres.USER,
-            "connection.password": postgres.PASSWORD,
-            "insert.mode": "insert",
-        }
-        connectors = {
-            "rule": {"connector.class": "io.ottla.connect.SqlConnector", "topics": "payments", "sql": RULE},
-            "payments": sink | {"topics": "payments", "fields.whitelist": "id"},
-            "totals": sink | {"topics": "totals", "fields.whitelist": "id,payments,total"},
-        }
-        for name, config in connectors.items():
-            eventually(lambda: self.put(name, config))  # noqa: B023
-
-    def put(self, name, config):
-        status, answer = http("PUT", f"{self.url}/connectors/{name}/config", config)
-        assert status in (200, 201), answer
-
-    def tasks(self):
-        status, connectors = http("GET", f"{self.url}/connectors?expand=status")
-        assert status == 200, connectors
-        return {name: task for name, connector in connectors.items() for task in connector["status"]["tasks"]}
-
-    def wait_for(self, check):
-        """Fails as soon as a task does."""
-
-        def checked():
-            if self.process.poll() is not None:
-                pytest.fail("the worker has exited; see its log")
-            if failed := [task for task in self.tasks().values() if task["state"] == "FAILED"]:
-                pytest.fail(f"tasks have failed: {failed}")
-            return check()
-
-        eventually(checked)
-
-    def wait_for_warning(self, connector, text):
-        self.wait_for(lambda: any(text in warning for warning in self.tasks()[connector]["warnings"]))
-
-    def crash(self):
-        self.process.kill()
-        self.process.wait()
-
-
-@contextmanager
-def worker_on(site):
-    """A distributed worker with the site's own state directory. It stops gracefully at the end of the block."""
-    directory, url = site.broker.folder, f"http://127.0.0.1:{free_port()}"
-    settings = {
-        "bootstrap.servers": site.address,
-        "listeners": url,
-        "group.id": "workers",
-        "key.converter": "org.apache.kafka.connect.storage.StringConverter",
-        "value.converter": "org.apache.kafka.connect.json.JsonConverter",
-        "value.converter.schemas.enable": "false",
-        "offset.flush.interval.ms": 1000,
-        "offset.storage.partitions": 1,
-        "status.storage.partitions": 1,
-        "ottla.connect.spool.dir": directory / "spool",
-        "ottla.connect.state.reserve.bytes": 1 << 20,
+def create_connectors(worker, database):
+    sink = database_sink(database)
+    connectors = {
+        "rule": {"connector.class": "io.ottla.connect.SqlConnector", "topics": "payments", "sql": RULE},
+        "payments": sink | {"topics": "payments", "fields.whitelist": "id"},
+        "totals": sink | {"topics": "totals", "fields.whitelist": "id,payments,total"},
     }
-    for kind in ("config", "offset", "status"):
-        settings |= {f"{kind}.storage.topic": f"workers-{kind}", f"{kind}.storage.replication.factor": -1}
-    file = directory / "worker.properties"
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    with (
-        (directory / "worker.log").open("ab") as log,
-        subprocess.Popen([tools.ottla(), "connect-distributed", file], stdout=log, stderr=log) as process,
-    ):
-        try:
-            yield Worker(url, process)
-            process.terminate()
-            process.wait(WAIT_S)
-        finally:
-            process.kill()
+    for name, config in connectors.items():
+        eventually(lambda: worker.put(name, config))  # noqa: B023
 
 
 def pay(site, ids):
@@ -251,7 +171,7 @@ def start_pipeline(link, database, ids):
     """Processes these payments on the source, stops the worker, and waits until the mirror has everything."""
     pay(link.source, ids)
     with worker_on(link.source) as worker:
-        worker.create_connectors(database)
+        create_connectors(worker, database)
         wait_until_delivered(worker, database, ids)
     wait_for_records(link)
     wait_for_offsets(link)

@@ -183,6 +183,10 @@ pub trait SinkTask: Send {
         false
     }
 
+    /// For a sink that stores offsets: the partition has a new leader since it was opened, and `source` has the resulting
+    /// [`Source::intact_end`]. Called before the sink gets any offset of the new leader.
+    fn leader_changed(&mut self, _partition: &TopicPartition, _source: &Source) {}
+
     /// Whether the task must read again from its committed offsets. The runtime finishes the sink as on a clean stop,
     /// which lets it commit lower offsets, and starts a new consumer and sink.
     fn needs_restart(&self) -> bool {

@@ -77,6 +77,9 @@ class Record(NamedTuple):
 
 
 class Site:
+    # Set by tests that restart a broker, or keep files in its folder.
+    broker: Broker
+
     def __init__(self, address: str) -> None:
         self.address = address
         self.client: dict[str, Any] = {"bootstrap.servers": address, "log_level": 0, "reconnect.backoff.max.ms": 1000}

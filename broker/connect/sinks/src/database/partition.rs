@@ -74,7 +74,7 @@ pub struct Partition {
     /// Differs for each time that a partition is opened.
     pub id: u64,
     key: Key,
-    source: Source,
+    pub source: Source,
     mark: Mark,
     asked: Option<Mark>,
     committed: Option<Mark>,
@@ -229,7 +229,7 @@ impl Partition {
         let intact = self.source.intact_end.filter(|end| offsets.contains(end));
         self.begin_run(intact.unwrap_or(offsets.start));
         Restart(Some(format!(
-            "{} has lost records that are in the database; writing continues at offset {}",
+            "{} has lost records that are in the database; writing continues at offset {}, which can repeat rows",
             self.name(),
             self.mark.offset
         )))
@@ -264,10 +264,10 @@ impl Partition {
     /// Moves past offsets that have no record for the sink. If the table's last record had one of them, only the leader
     /// epochs can tell compaction from truncation.
     pub fn skip(&mut self, position: i64) -> Result<(), Restart> {
-        let retained = self.position.max(self.source.start_offset.unwrap_or(0));
         if let Some(stored) = &self.stored
             && let Some((last, _)) = stored.last()
-            && (retained..position).contains(&last)
+            && let Some(retained) = self.source.start_offset
+            && (self.position.max(retained)..position).contains(&last)
             && self.may_be_reused(last)
         {
             return Err(self.truncated(self.mark.offset..stored.offset));

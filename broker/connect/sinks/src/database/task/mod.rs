@@ -405,6 +405,12 @@ impl SinkTask for DatabaseSink {
         true
     }
 
+    fn leader_changed(&mut self, partition: &TopicPartition, source: &Source) {
+        if let Some(partition) = self.partitions.get_mut(partition) {
+            partition.source = source.clone();
+        }
+    }
+
     fn needs_restart(&self) -> bool {
         self.needs_restart
     }

@@ -25,6 +25,8 @@ pub struct Position {
     pub epoch: Option<i32>,
     /// For a sink that stores offsets: the committed offset, and the leader epoch that it keeps.
     pub committed: Option<(i64, Option<i32>)>,
+    /// For a sink that stores offsets: the committed leader epoch, until its end is known or another offset is committed.
+    pub unended_epoch: Option<i32>,
     pub source: Source,
     /// The start offset, until the partition has a committed offset.
     pub uncommitted_start: Option<Commit>,
@@ -36,6 +38,11 @@ impl Position {
     pub fn epoch_for(&self, offset: i64) -> Option<i32> {
         let unchanged = self.committed.filter(|(committed, _)| *committed == offset);
         unchanged.map_or(self.epoch, |(_, epoch)| epoch)
+    }
+
+    /// Whether an offset in this leader epoch shows that `unended_epoch` has ended.
+    pub fn is_ended_by(&self, epoch: Option<i32>) -> bool {
+        self.unended_epoch.is_some() && epoch > self.unended_epoch
     }
 
     /// Until a new leader's epoch is committed, the next task cannot tell compaction of its records from truncation.
@@ -112,8 +119,8 @@ impl Running<'_> {
             let (epoch, stores_offsets) = (opening.start_epoch(), self.sink.stores_offsets());
             let resumes = stores_offsets && replaced.is_none() && !start.metadata.is_empty();
             let kept_epoch = epoch.filter(|_| !resumes || opening.epoch.is_some());
-            if resumes && kept_epoch != opening.source.leader_epoch {
-                // Without the epoch's end, any later offset may have been truncated.
+            if resumes && kept_epoch.is_none() && opening.source.leader_epoch.is_some() {
+                // Without a committed epoch, any later offset may have been truncated.
                 opening.source.intact_end.get_or_insert(start.offset);
             }
             let identified = self.sink.identify(tp, &opening.source);
@@ -123,6 +130,8 @@ impl Running<'_> {
                 delivered: Delivered::default(),
                 epoch,
                 committed: stores_offsets.then_some((start.offset, kept_epoch)),
+                unended_epoch: kept_epoch
+                    .filter(|_| resumes && opening.source.intact_end.is_none()),
                 source: opening.source,
                 uncommitted_start: (opening.fresh && replaced.is_none()).then(|| start.clone()),
                 finish_by: None,
@@ -147,6 +156,20 @@ impl Running<'_> {
         self.polled_bytes = self.polled.iter().map(|(r, _)| r.size_bytes()).sum();
         let closed = self.sink.close(partitions);
         closed.map_err(|e| self.sink_failed(e))
+    }
+
+    /// Tells the sink where the committed leader epoch ends, if an offset of a later `epoch` was fetched first. The
+    /// partition had no leader when it was opened, or has changed its leader since.
+    pub(super) fn find_epoch_end(&mut self, tp: &TopicPartition, epoch: Option<i32>) {
+        let position = self.positions.get_mut(tp).filter(|p| p.is_ended_by(epoch));
+        if let Some(position) = position
+            && let Some(ended) = position.unended_epoch.take()
+        {
+            let ends = self.consumer.sources().epoch_ends(&[(tp.clone(), ended)]);
+            position.source.intact_end = ends.get(tp).copied();
+            position.source.start_offset = self.consumer.log_start(tp);
+            self.sink.leader_changed(tp, &position.source);
+        }
     }
 
     /// The next record has another offset than expected. False if the task must start again, because the topic was
@@ -222,6 +245,7 @@ impl Running<'_> {
             return Ok(());
         }
         for (tp, offset, epoch) in ahead {
+            self.find_epoch_end(&tp, epoch);
             let low = self.consumer.log_start(&tp).unwrap_or(0);
             self.skip_to(&tp, offset, low)?;
             let position = self.positions.get_mut(&tp).expect("it is open");

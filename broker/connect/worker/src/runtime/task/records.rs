@@ -54,6 +54,10 @@ impl Running<'_> {
         while let Some((record, epoch)) = polled.next() {
             let (tp, offset) = (TopicPartition::of(&record), record.offset);
             let mut position = self.positions.get_mut(&tp);
+            if position.as_ref().is_some_and(|p| p.is_ended_by(epoch)) {
+                self.find_epoch_end(&tp, epoch);
+                position = self.positions.get_mut(&tp);
+            }
             if position.as_ref().is_some_and(|p| p.next != offset) {
                 self.put(&mut good)?;
                 if !self.move_to(&tp, offset, epoch)? {

@@ -450,6 +450,9 @@ impl<'a> Running<'a> {
     fn note_committed(&mut self, committed: Vec<Progress>) {
         for (partition, commit, epoch) in committed {
             if let Some(position) = self.positions.get_mut(&partition) {
+                if position.committed.map(|(offset, _)| offset) != Some(commit.offset) {
+                    position.unended_epoch = None;
+                }
                 position.committed = position.committed.and(Some((commit.offset, epoch)));
                 position.uncommitted_start = None;
                 let newest = position.delivered.committed(commit.offset);
