@@ -13,7 +13,8 @@ from harness.prometheus import three_brokers
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("offline-sinks")]
 
-HOLDER = 2
+# The only replica of each topic. `idle` has no records.
+HOLDERS = {"events": 2, "idle": 1}
 WORKER = {"offset.flush.interval.ms": 3_600_000, "consumer.session.timeout.ms": 6000}
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": "500", "min.cleanable.dirty.ratio": "0.001"}
 
@@ -22,7 +23,7 @@ COMPACTED = {"cleanup.policy": "compact", "segment.ms": "500", "min.cleanable.di
 def site(tmp_path):
     brokers = three_brokers(tmp_path)
     with running(brokers) as site:
-        site.broker = brokers[HOLDER]
+        site.broker, site.brokers = brokers[0], brokers
         yield site
 
 
@@ -43,10 +44,10 @@ def rows(database):
 
 def deliver_and_crash(site, database, settings):
     """The table has offsets 0 to 19, and the group's offset is 0."""
-    topic = NewTopic("events", 1, replica_assignment=[[HOLDER]], config=settings)
-    only_result(site.admin.create_topics([topic]))
+    for name, holder in HOLDERS.items():
+        only_result(site.admin.create_topics([NewTopic(name, 1, replica_assignment=[[holder]], config=settings)]))
     with worker_on(site, WORKER) as worker:
-        sink = database_sink(database) | {"topics": "events", "fields.whitelist": "id"}
+        sink = database_sink(database) | {"topics": "events,idle", "fields.whitelist": "id"}
         eventually(lambda: worker.put("events", sink))
         worker.wait_for(lambda: site.committed("connect-events", "events")[0] == 0)
         write(site.producer(), range(20))
@@ -55,16 +56,20 @@ def deliver_and_crash(site, database, settings):
     assert site.committed("connect-events", "events")[0] == 0
 
 
-def resume_while_offline(site, database, then):
-    """`then` runs once the partition is back, and returns the last id. Returns the task's warnings."""
-    claim = "SELECT epoch FROM ottla_connect_offsets"
+def take_offline(site, topic):
+    broker = site.brokers[HOLDERS[topic]]
+    kill(broker)
+    eventually(lambda: site.topics()[topic].partitions[0].leader == -1)
+    return broker
+
+
+def resume(site, database, once_claimed, last):
+    """Returns the task's warnings once the id `last` has a row."""
+    claim = "SELECT epoch FROM ottla_connect_offsets WHERE topic = 'events'"
     former = postgres.sql(database, claim)
-    kill(site.broker)
-    eventually(lambda: site.topics()["events"].partitions[0].leader == -1)
     with worker_on(site, WORKER) as worker:
         worker.wait_for(lambda: postgres.sql(database, claim) != former)
-        site.broker.start()
-        last = then()
+        once_claimed()
         worker.wait_for(lambda: last in rows(database))
         return worker.tasks()["events"].get("warnings", [])
 
@@ -86,23 +91,31 @@ def test_a_removed_last_record_is_no_truncation(site, database, is_compacted):
     write(producer, [last])
     kept = [record.offset for record in site.records("events")]
 
-    assert resume_while_offline(site, database, lambda: last) == []
+    assert resume(site, database, take_offline(site, "events").start, last) == []
     assert rows(database) == sorted({*range(20), *kept})
 
 
-def test_a_truncation_is_found_when_the_leader_returns(site, database):
+@pytest.mark.parametrize("offline", HOLDERS)
+def test_a_truncation_is_found(site, database, offline):
     deliver_and_crash(site, database, {})
     # As if the log had lost offsets 20 to 22. A transaction marker takes the last of them.
-    postgres.sql(database, "UPDATE ottla_connect_offsets SET next_offset = 23, last_record = '22:lost'")
+    lost = "next_offset = 23, last_record = '22:lost'"
+    postgres.sql(database, f"UPDATE ottla_connect_offsets SET {lost} WHERE topic = 'events'")
+    holder = take_offline(site, "events")
 
     def reuse_the_offsets():
+        holder.start()
         producer = site.transactional("events")
         for ids in ([20, 21], [22]):
             producer.begin_transaction()
             write(producer, ids)
             producer.commit_transaction(WAIT_S)
-        return 22
 
-    [warning] = resume_while_offline(site, database, reuse_the_offsets)
+    if offline == "events":
+        [warning] = resume(site, database, reuse_the_offsets, 22)
+    else:
+        reuse_the_offsets()
+        take_offline(site, "idle")
+        [warning] = resume(site, database, lambda: None, 22)
     assert "has lost records that are in the database; writing continues at offset 20" in warning
     assert rows(database) == list(range(23))

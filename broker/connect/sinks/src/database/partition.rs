@@ -264,10 +264,10 @@ impl Partition {
     /// Moves past offsets that have no record for the sink. If the table's last record had one of them, only the leader
     /// epochs can tell compaction from truncation.
     pub fn skip(&mut self, position: i64) -> Result<(), Restart> {
+        let retained = self.position.max(self.source.start_offset.unwrap_or(0));
         if let Some(stored) = &self.stored
             && let Some((last, _)) = stored.last()
-            && let Some(retained) = self.source.start_offset
-            && (self.position.max(retained)..position).contains(&last)
+            && (retained..position).contains(&last)
             && self.may_be_reused(last)
         {
             return Err(self.truncated(self.mark.offset..stored.offset));

@@ -158,15 +158,20 @@ impl Running<'_> {
         closed.map_err(|e| self.sink_failed(e))
     }
 
-    /// Tells the sink where the committed leader epoch ends, if an offset of a later `epoch` was fetched first. The
+    /// Tells the sink where the committed leader epoch ends, if `offset` is the first of a later `epoch`. The
     /// partition had no leader when it was opened, or has changed its leader since.
-    pub(super) fn find_epoch_end(&mut self, tp: &TopicPartition, epoch: Option<i32>) {
+    pub(super) fn find_epoch_end(&mut self, tp: &TopicPartition, offset: i64, epoch: Option<i32>) {
         let position = self.positions.get_mut(tp).filter(|p| p.is_ended_by(epoch));
         if let Some(position) = position
             && let Some(ended) = position.unended_epoch.take()
         {
-            let ends = self.consumer.sources().epoch_ends(&[(tp.clone(), ended)]);
-            position.source.intact_end = ends.get(tp).copied();
+            // Only the leader knows where in a gap the epoch ends. Without its answer, the whole gap counts as reused.
+            let mut end = position.next.min(offset);
+            if end < offset {
+                let ends = self.consumer.sources().epoch_ends(&[(tp.clone(), ended)]);
+                end = ends.get(tp).copied().unwrap_or(end);
+            }
+            position.source.intact_end = Some(end);
             position.source.start_offset = self.consumer.log_start(tp);
             self.sink.leader_changed(tp, &position.source);
         }
@@ -245,7 +250,7 @@ impl Running<'_> {
             return Ok(());
         }
         for (tp, offset, epoch) in ahead {
-            self.find_epoch_end(&tp, epoch);
+            self.find_epoch_end(&tp, offset, epoch);
             let low = self.consumer.log_start(&tp).unwrap_or(0);
             self.skip_to(&tp, offset, low)?;
             let position = self.positions.get_mut(&tp).expect("it is open");

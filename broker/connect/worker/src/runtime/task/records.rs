@@ -55,7 +55,7 @@ impl Running<'_> {
             let (tp, offset) = (TopicPartition::of(&record), record.offset);
             let mut position = self.positions.get_mut(&tp);
             if position.as_ref().is_some_and(|p| p.is_ended_by(epoch)) {
-                self.find_epoch_end(&tp, epoch);
+                self.find_epoch_end(&tp, offset, epoch);
                 position = self.positions.get_mut(&tp);
             }
             if position.as_ref().is_some_and(|p| p.next != offset) {
