@@ -447,12 +447,7 @@ def two_kafka_nodes(directory):
     for name in ("1", "2"):
         (directory / name).mkdir()
     first, second = (Kafka("kafka", directory / name, settings) for name in ("1", "2"))
-    second.settings |= {
-        "process.roles": "broker",
-        "node.id": 2,
-        "controller.quorum.voters": first.settings["controller.quorum.voters"],
-        "listeners": f"PLAINTEXT://{second.address}",
-    }
+    second.join(first, 2)
     with first, second:
         source = Site(f"{first.address},{second.address}")
         eventually(lambda: len(source.admin.list_topics(timeout=10).brokers) == 2)

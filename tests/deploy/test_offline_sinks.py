@@ -1,13 +1,16 @@
-"""The database sink gets a partition that has no leader, while its table is ahead of the group's offset."""
+"""The database sink gets a partition that has no leader."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
+from confluent_kafka import ElectionType, TopicPartition
 from confluent_kafka.admin import NewTopic
-from link.sites import WAIT_S, eventually, kill, running, send
+from link.sites import WAIT_S, Site, eventually, kill, running, send
 from link.workers import database_sink, running_database, worker_on
 
 import postgres
+from apache_kafka import Kafka
 from harness.kafka import only_result
 from harness.prometheus import three_brokers
 
@@ -25,6 +28,24 @@ def site(tmp_path):
     with running(brokers) as site:
         site.broker, site.brokers = brokers[0], brokers
         yield site
+
+
+@pytest.fixture
+def kafka(tmp_path):
+    """Three nodes of Apache Kafka. Only the first has internal topics, so the others can stop."""
+    for name in "123":
+        (tmp_path / name).mkdir()
+    first, second, third = (Kafka("kafka", tmp_path / name) for name in "123")
+    second.join(first, 2)
+    third.join(first, 3)
+    with first:
+        site = Site(first.address)
+        site.broker, site.nodes = SimpleNamespace(folder=tmp_path), {2: second, 3: third}
+        with worker_on(site) as worker:
+            worker.wait_for(lambda: worker.tasks() == {} and "__consumer_offsets" in site.topics())
+        with second, third:
+            eventually(lambda: len(site.admin.list_topics(timeout=10).brokers) == 3)
+            yield site
 
 
 @pytest.fixture
@@ -119,3 +140,35 @@ def test_a_truncation_is_found(site, database, offline):
         [warning] = resume(site, database, lambda: None, 22)
     assert "has lost records that are in the database; writing continues at offset 20" in warning
     assert rows(database) == list(range(23))
+
+
+def test_an_unclean_election_during_the_assignment_loses_no_row(kafka, database, tmp_path):
+    def stop(node_id):
+        kafka.nodes[node_id].process.terminate()
+        kafka.nodes[node_id].process.wait(WAIT_S)
+
+    for name, replicas in {"events": [2, 3], "idle": [2]}.items():
+        only_result(kafka.admin.create_topics([NewTopic(name, 1, replica_assignment=[replicas])]))
+    producer = kafka.producer()
+    write(producer, range(10))
+    stop(3)
+    write(producer, range(10, 20))
+    with worker_on(kafka) as worker:
+        sink = database_sink(database) | {"topics": "events,idle", "fields.whitelist": "id"}
+        eventually(lambda: worker.put("events", sink))
+        worker.wait_for(lambda: kafka.committed("connect-events", "events")[0] == 20)
+    stop(2)
+    kafka.nodes[3].start()
+    eventually(lambda: 3 in kafka.admin.list_topics(timeout=10).brokers)
+    assert kafka.topics()["events"].partitions[0].leader == -1
+
+    log = tmp_path / "worker.log"
+    log.write_text("")
+    with worker_on(kafka) as worker:
+        # The task has given up on the start offsets. It now waits for the end offsets, because `idle` stays offline.
+        worker.wait_for(lambda: "could not list the offsets" in log.read_text())
+        kafka.admin.elect_leaders(ElectionType.UNCLEAN, [TopicPartition("events", 0)]).result()
+        write(kafka.producer(), range(100, 130))
+        worker.wait_for(lambda: 129 in rows(database))
+        assert rows(database) == [*range(20), *range(100, 130)]
+        worker.wait_for_warning("events", "events-0 was truncated; reading continues at offset 10")

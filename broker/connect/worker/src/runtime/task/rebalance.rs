@@ -1,8 +1,8 @@
 //! The consumer's callbacks: where newly assigned partitions begin, and the last commit of revoked ones.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
@@ -177,7 +177,7 @@ impl ConsumerContext for Context {
 }
 
 /// Explicit offsets, so that the sink and the client agree on where reading begins. With their leader epochs, the client
-/// detects a truncation even if it has read nothing yet.
+/// detects a truncation by a later leader even if it has read nothing yet.
 fn starts(openings: &[Opening]) -> KafkaResult<TopicPartitionList> {
     let mut list = TopicPartitionList::new();
     for (index, opening) in openings.iter().enumerate() {
@@ -309,6 +309,7 @@ impl Context {
                 fresh: offset.is_none(),
             });
         }
+        self.update_leaders(&topics, &mut openings);
         self.rewind_truncated(&mut openings);
         self.find_intact_ends(&mut openings);
         Ok(openings)
@@ -333,6 +334,16 @@ impl Context {
         let mut lows = lows.map_err(|e| e.classify(failure(format!("{name}: {e}"))))?;
         let low = lows.remove(tp);
         low.ok_or_else(|| failure(format!("{name}: the broker named no log start offset")))
+    }
+
+    /// A leader can be elected while offsets are listed, which takes long if a partition is offline. The client would not
+    /// check that leader's log for truncation, because it learns of it before the assignment.
+    fn update_leaders(&self, topics: &BTreeSet<Arc<str>>, openings: &mut [Opening]) {
+        let epochs = lock(&self.sources).leader_epochs(topics);
+        for opening in openings {
+            let now = epochs.get(&opening.assigned.partition).copied();
+            opening.source.leader_epoch = opening.source.leader_epoch.max(now);
+        }
     }
 
     /// If the committed leader epoch now ends below the committed offset, the log was truncated there.

@@ -75,6 +75,20 @@ impl Sources {
         Ok(described)
     }
 
+    /// The current epochs of the partitions that have a leader. Empty, with a warning, if no broker answers.
+    pub fn leader_epochs(&mut self, topics: &BTreeSet<Arc<str>>) -> HashMap<TopicPartition, i32> {
+        let Some(brokers) = &mut self.brokers else {
+            return HashMap::new();
+        };
+        let described = retried(|| brokers.describe(topics.iter().map(|t| &**t)));
+        let described = described.unwrap_or_else(|error| {
+            tracing::warn!("could not check the assigned partitions for new leaders: {error}");
+            Described::default()
+        });
+        let leaders = described.leaders.into_iter();
+        leaders.map(|(tp, leader)| (tp, leader.epoch)).collect()
+    }
+
     /// Where these leader epochs end. A leader that does not answer is skipped, with a warning.
     pub fn epoch_ends(&mut self, epochs: &[(TopicPartition, i32)]) -> HashMap<TopicPartition, i64> {
         let Some(brokers) = self.brokers.as_mut().filter(|_| !epochs.is_empty()) else {
