@@ -283,9 +283,9 @@ def test_groups_continue_where_they_stopped(source, target):
     source.commit("groups-manual", "groups", 3, metadata="état 1")
     source.commit("other", "groups", 3)
     link.create()
-    eventually(lambda: target.committed("groups-manual", "groups") == (3, "état 1"))
+    eventually(lambda: target.offset_and_metadata("groups-manual", "groups") == (3, "état 1"))
     source.commit("groups-manual", "groups", 2, metadata="état 2")
-    eventually(lambda: target.committed("groups-manual", "groups") == (2, "état 2"))
+    eventually(lambda: target.offset_and_metadata("groups-manual", "groups") == (2, "état 2"))
 
     for protocol in protocols:
         with source.consumer(f"groups-{protocol}", **{"group.protocol": protocol}) as consumer:
@@ -298,7 +298,7 @@ def test_groups_continue_where_they_stopped(source, target):
         with target.consumer(f"groups-{protocol}", **{"group.protocol": protocol}) as consumer:
             consumer.subscribe(["groups"])
             assert poll(consumer, 13) == values[7:]
-    assert target.committed("other", "groups")[0] < 0
+    assert target.committed("other", "groups") < 0
 
 
 def test_share_groups_continue_where_they_stopped(source, target):
@@ -585,10 +585,10 @@ def test_a_return_to_kafka_copies_only_what_followed_the_promotion(source, targe
     ottla(*verify, code=1)
     ottla(*verify, "--apply-seeks", code=None)
     ottla(*verify)
-    assert source.committed("return-new", "return-plain")[0] == 15
-    moved = source.committed("return-billing", "return-transactions")[0]
+    assert source.committed("return-new", "return-plain") == 15
+    moved = source.committed("return-billing", "return-transactions")
     assert moved == source.records("return-transactions")[33].offset
-    assert moved != target.committed("return-billing", "return-transactions")[0]
+    assert moved != target.committed("return-billing", "return-transactions")
 
     send(source.producer(), "return-idle", ["stray"])
     assert "return-idle-0" in copy_back().stderr

@@ -337,7 +337,7 @@ def test_a_group_switches_back_at_once_after_a_late_write_was_discarded(link, ea
     west.run("link", "reverse", link.name, "--old-source", east.address, *export, "--yes", "--wait", WAIT_S)
     # Within the five minutes in which a recovery rewinds commits with older leader epochs.
     east.run("link", "reverse", link.name, "--old-source", west.address, "--yes", "--wait", 180)
-    assert east.committed("readers", "payments")[0] == 41
+    assert east.committed("readers", "payments") == 41
 
 
 def test_a_failover_under_load_neither_repeats_nor_loses_an_alert(link, east, west, database):

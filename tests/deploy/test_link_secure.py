@@ -128,7 +128,7 @@ def test_records_acls_and_quotas_follow_with_the_least_rights(source, target, di
     eventually(lambda: "user till" not in link.run("status").stdout)
     link.promote()
     link.verify()
-    assert target.committed("shop-billing", "shop-orders") == (4, "kept")
+    assert target.offset_and_metadata("shop-billing", "shop-orders") == (4, "kept")
 
     login = {"bootstrap.servers": target.secured, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": SCRAM}
     login |= {"sasl.username": "till", "sasl.password": PASSWORD}
@@ -163,7 +163,7 @@ def test_a_missing_right_is_named_and_can_be_granted_later(source, target, direc
     acl(source, "create", name, *rights(name)[missing])
     link.promote()
     link.assert_equal(name)
-    assert target.committed(name, name)[0] == 3
+    assert target.committed(name, name) == 3
 
 
 @pytest.mark.parametrize(

@@ -70,11 +70,11 @@ def deliver_and_crash(site, database, settings):
     with worker_on(site, WORKER) as worker:
         sink = database_sink(database) | {"topics": "events,idle", "fields.whitelist": "id"}
         eventually(lambda: worker.put("events", sink))
-        worker.wait_for(lambda: site.committed("connect-events", "events")[0] == 0)
+        worker.wait_for(lambda: site.committed("connect-events", "events") == 0)
         write(site.producer(), range(20))
         worker.wait_for(lambda: len(rows(database)) == 20)
         worker.crash()
-    assert site.committed("connect-events", "events")[0] == 0
+    assert site.committed("connect-events", "events") == 0
 
 
 def take_offline(site, topic):
@@ -156,7 +156,7 @@ def test_an_unclean_election_during_the_assignment_loses_no_row(kafka, database,
     with worker_on(kafka) as worker:
         sink = database_sink(database) | {"topics": "events,idle", "fields.whitelist": "id"}
         eventually(lambda: worker.put("events", sink))
-        worker.wait_for(lambda: kafka.committed("connect-events", "events")[0] == 20)
+        worker.wait_for(lambda: kafka.committed("connect-events", "events") == 20)
     stop(2)
     kafka.nodes[3].start()
     eventually(lambda: 3 in kafka.admin.list_topics(timeout=10).brokers)

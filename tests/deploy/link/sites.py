@@ -112,10 +112,18 @@ class Site:
             offsets = [TopicPartition(topic, partition, offset, **fields)]
             eventually(lambda: consumer.commit(offsets=offsets, asynchronous=False))
 
-    def committed(self, group: str, topic: str, partition: int = 0) -> tuple[int, str | None]:
+    def committed(self, group: str, topic: str) -> int:
+        return int(self._commit_of(group, topic).offset)
+
+    def offset_and_metadata(self, group: str, topic: str) -> tuple[int, str | None]:
+        """Only for commits of the Python client. It reads past the end of metadata that another client has written."""
+        found = self._commit_of(group, topic)
+        return found.offset, found.metadata
+
+    def _commit_of(self, group: str, topic: str) -> Any:
         with self.consumer(group) as consumer:
-            (found,) = consumer.committed([TopicPartition(topic, partition)], 30)
-            return found.offset, found.metadata
+            (found,) = consumer.committed([TopicPartition(topic, 0)], 30)
+            return found
 
     def _offsets(self, topic: str, spec: Any) -> list[int]:
         asked = {TopicPartition(topic, index): spec for index in self.topics()[topic].partitions}
