@@ -88,6 +88,29 @@ fn an_insert_without_state_writes_the_events_in_flight_when_another_changes_its_
 }
 
 #[test]
+fn events_are_kept_if_a_partition_without_a_checkpoint_repartitions_first() {
+    let sql = select(&sum("one", "card"));
+    for emit in ["sql.time.field=ts", IN_ORDER] {
+        let keyed = format!("{emit} sql.key.field=card");
+        let mut job = Job::new(2, &sql, &keyed);
+        job.run(BOTH, 4);
+        job.delete_changelog();
+        job.start(&[1], &sql, &keyed).unwrap();
+        job.run(&[1], 4);
+
+        job.start(&[0], &sql, emit).unwrap();
+        // The second task has the state of these cards.
+        job.send(("t", 0), 6..12, [0, 0]);
+        job.run(&[0], 4);
+        for task in [1, 0, 1] {
+            job.start(&[task], &sql, emit).unwrap();
+            job.run(BOTH, 4);
+        }
+        job.assert_each_record_once(&["out"], emit);
+    }
+}
+
+#[test]
 fn a_table_is_not_kept_if_its_changes_in_flight_are_compacted() {
     let sql = |column| {
         format!(

@@ -72,6 +72,13 @@ impl Job {
         Ok(())
     }
 
+    /// Also ends all tasks.
+    pub fn delete_changelog(&mut self) {
+        self.tasks.clear();
+        let mut kafka = self.world.client.kafka.borrow_mut();
+        kafka.topics.remove("connect-r-changelog").unwrap();
+    }
+
     /// A round takes half a second. A task that finds a later epoch stops.
     pub fn run(&mut self, tasks: &[i32], rounds: usize) {
         for _ in 0..rounds {

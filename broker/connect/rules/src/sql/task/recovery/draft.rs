@@ -28,6 +28,8 @@ pub(super) struct Job {
     pub is_reshaped: bool,
     pub has_new_shards: bool,
     pub epoch: Option<Epoch>,
+    /// The number to begin with if no partition of the task has been in an epoch.
+    pub first_epoch: u64,
     pub highest_floor: i64,
     /// The least values of all checkpoints.
     pub floor: i64,
@@ -405,7 +407,8 @@ impl<'a> Draft<'a> {
             self.begin_epoch(
                 job,
                 succession,
-                self.epoch.unwrap_or_else(|| new_epoch(setup, 1)),
+                self.epoch
+                    .unwrap_or_else(|| new_epoch(setup, job.first_epoch)),
             )?;
         }
         let mut progress = self.progress;

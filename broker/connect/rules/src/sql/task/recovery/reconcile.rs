@@ -266,6 +266,8 @@ fn job(setup: &Setup, drafts: &[Draft], marks: &Marks) -> Job {
     let recoveries = marks.iter().filter_map(|(_, mark)| mark.report?.recovery);
     let mut recoveries = recoveries.filter(|recovery| recovery.loss.rebuilds());
     let reshaped = reshape::floor(setup, marks);
+    // A partition that begins to repartition ignores the events of all epochs that it has been in.
+    let follows_direct = setup.repartitions() && marks.iter().any(|(_, mark)| mark.is_direct());
     Job {
         is_reset: (marks.iter().next().is_none()
             && drafts.iter().all(|draft| draft.action == Action::Clear))
@@ -288,6 +290,10 @@ fn job(setup: &Setup, drafts: &[Draft], marks: &Marks) -> Job {
             )
             .min(),
         epoch,
+        first_epoch: match follows_direct {
+            true => Epoch::next_move(0) + 1,
+            false => 1,
+        },
         highest_floor: (marks.iter().map(|(_, mark)| mark.floor)).fold(i64::MIN, i64::max),
         floor: reshaped.or(floors.min()).unwrap_or(i64::MIN),
         unanswered: unanswered
