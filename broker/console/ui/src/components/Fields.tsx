@@ -41,6 +41,9 @@ export function Field({
   )
 }
 
+/** Omits from each member of a union. The attributes that an input allows depend on its `type`. */
+type OmitEach<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
+
 /** Takes the attributes of `<input>`, such as `type`, `required` and `placeholder`. */
 export function TextField({
   label,
@@ -48,7 +51,7 @@ export function TextField({
   error,
   onChange,
   ...rest
-}: FieldProps & Omit<InputHTMLAttributes, keyof FieldProps>) {
+}: FieldProps & OmitEach<InputHTMLAttributes, keyof FieldProps>) {
   return (
     <Field label={label} hint={hint} error={error}>
       {(control) => (

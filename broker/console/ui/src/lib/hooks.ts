@@ -83,7 +83,7 @@ export type StreamStatus = 'idle' | 'running' | 'done' | 'cancelled' | 'failed'
 /** Runs one `stream` at a time. Starting another or leaving the page cancels it. */
 export function useStream<T>() {
   const [state, setState] = useState<{ status: StreamStatus; error?: ApiError }>({ status: 'idle' })
-  const current = useRef<AbortController>()
+  const current = useRef<AbortController>(null)
   useLayoutEffect(() => () => current.current?.abort(), [])
 
   const start = async (path: string, body: unknown, onLines: (lines: T[]) => void) => {

@@ -89,7 +89,7 @@ function PasswordDialog({ user, onClose }: { user?: string; onClose: () => void 
     toast(user ? `Changed the password of ${name}` : `Created user ${name}`)
   }
   const title = user ? 'Change password' : 'Create user'
-  const secret = { type: 'password', autocomplete: 'new-password', required: true }
+  const secret = { type: 'password', autocomplete: 'new-password', required: true } as const
   return (
     <FormDialog title={title} submitLabel={title} onSubmit={submit} onClose={onClose}>
       {user ? (

@@ -22,12 +22,19 @@ const TARGETS = [
   { value: 'shift', label: 'A shift from the current offset' },
 ]
 
-const VALUE_FIELDS: Record<string, { label: string; type: string; step?: number; min?: number; placeholder?: string }> =
-  {
-    time: { label: 'Time', type: 'datetime-local', step: 1 },
-    offset: { label: 'Offset', type: 'number', min: 0 },
-    shift: { label: 'Shift by', type: 'number', placeholder: '-100 goes back' },
-  }
+interface ValueField {
+  label: string
+  type: 'datetime-local' | 'number'
+  step?: number
+  min?: number
+  placeholder?: string
+}
+
+const VALUE_FIELDS: Record<string, ValueField> = {
+  time: { label: 'Time', type: 'datetime-local', step: 1 },
+  offset: { label: 'Offset', type: 'number', min: 0 },
+  shift: { label: 'Shift by', type: 'number', placeholder: '-100 goes back' },
+}
 
 const COLUMNS: Column<Change>[] = [
   { title: 'Topic', value: ({ topic }) => topic },

@@ -43,7 +43,7 @@ export function Setting({ name, value, definition, error, warning, onChange, onR
       {multiline ? (
         <CodeEditor {...field} rows={4} language={name === 'sql' ? 'sql' : undefined} />
       ) : (
-        <TextField {...field} type={secret ? 'password' : 'text'} autocomplete={secret ? 'new-password' : 'off'} />
+        <TextField {...field} {...(secret ? { type: 'password', autocomplete: 'new-password' } : { type: 'text' })} />
       )}
       {onRemove && (
         <Button variant="quiet" aria-label={`Remove ${name}`} onClick={onRemove}>

@@ -40,7 +40,7 @@ export function SearchForm({ search, onSearch }: { search: Search; onSearch: (se
     value: draft[name],
     onChange: (value: string) => setDraft({ ...draft, [name]: value }),
   })
-  const time = { type: 'datetime-local', step: 0.001, max: '9999-12-31T23:59:59' }
+  const time = { type: 'datetime-local', step: 0.001, max: '9999-12-31T23:59:59' } as const
   return (
     <form class="stack record-search" role="search" onSubmit={submit}>
       <div class="toolbar">

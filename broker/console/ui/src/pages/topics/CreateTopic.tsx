@@ -4,7 +4,7 @@ import { api, href, navigate } from '../../lib'
 import { parseConfig } from './config'
 import { MAX_PARTITIONS, MAX_REPLICAS } from './topic'
 
-const COUNT = { type: 'number', min: 1, placeholder: 'Broker default' }
+const COUNT = { type: 'number', min: 1, placeholder: 'Broker default' } as const
 
 export function CreateTopic({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState('')
