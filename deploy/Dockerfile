@@ -2,7 +2,7 @@
 #
 # On x86-64 it needs a CPU with AVX2 (x86-64-v3); see .cargo/config.toml. The first build compiles RocksDB and all
 # dependencies. Later builds reuse them from the cache mounts.
-ARG RUST_IMAGE=rust:1.91-bookworm
+ARG RUST_IMAGE=rust:1.100-bookworm
 ARG DEBIAN_IMAGE=debian:bookworm-slim
 
 FROM ${RUST_IMAGE} AS build
@@ -21,7 +21,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
 
 FROM ${DEBIAN_IMAGE}
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates libssl3 libstdc++6 openssl zlib1g \
+    && apt-get install -y --no-install-recommends ca-certificates libssl3 openssl zlib1g \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 10001 ottla \
     && useradd --uid 10001 --gid 10001 --home-dir /var/lib/ottla --no-create-home --shell /usr/sbin/nologin ottla \

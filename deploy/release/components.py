@@ -61,6 +61,16 @@ def standard_library(binary: Path) -> Component:
     return Component("rust-std", version, f"pkg:github/rust-lang/rust@{version}", "MIT OR Apache-2.0")
 
 
+def cpp_library(binary: Path) -> Component:
+    """It is linked statically, and has the version of the newest GCC that the binary names."""
+    versions = [found.decode() for found in re.findall(rb"GCC: \([^)\0]*\) (\d+\.\d+\.\d+)", binary.read_bytes())]
+    if not versions:
+        raise ValueError(f"{binary} does not name its C++ compiler")
+    version = max(versions, key=lambda version: [*map(int, version.split("."))])
+    url = f"pkg:generic/{urllib.parse.quote('libstdc++')}@{version}"
+    return Component("libstdc++", version, url, "GPL-3.0-or-later WITH GCC-exception-3.1")
+
+
 def crates(target: str) -> Iterator[Component]:
     """What is linked into the binary: no build scripts, macros or test dependencies."""
 

@@ -56,7 +56,7 @@ def test_dockerfile_has_known_instructions():
     known = {"ARG", "FROM", "RUN", "WORKDIR", "COPY", "USER", "VOLUME", "EXPOSE", "HEALTHCHECK", "ENTRYPOINT", "CMD"}
     assert {word for word, _ in instructions()} <= known
     build, final = stages()
-    assert of(build, "FROM") == ["rust:1.91-bookworm AS build"]
+    assert of(build, "FROM") == ["rust:1.100-bookworm AS build"]
     assert of(final, "FROM") == ["debian:bookworm-slim"]
     for text in of(final, "COPY"):
         source, target = [word for word in text.split() if not word.startswith("--")]
@@ -99,12 +99,12 @@ def test_image_runs_as_the_charts_user():
 
 def test_image_has_the_libraries_of_the_binary():
     """debian:bookworm-slim has libc and libgcc; all else must be installed."""
-    packages = {"libstdc++": "libstdc++6", "libssl": "libssl3", "libcrypto": "libssl3", "libz": "zlib1g"}
+    packages = {"libssl": "libssl3", "libcrypto": "libssl3", "libz": "zlib1g"}
     linked = subprocess.run(["ldd", tools.ottla()], check=True, capture_output=True, text=True).stdout
     names = {line.split()[0].split("/")[-1].split(".so")[0] for line in linked.splitlines()}
     installed = of(stages()[1], "RUN")[0]
     others = names - {"linux-vdso", "ld-linux-x86-64", "libc", "libm", "libgcc_s", "libpthread", "libdl", "librt"}
-    assert "libstdc++" in others
+    assert "libssl" in others and "libstdc++" not in others
     for name in others:
         assert packages[name] in installed.split(), name
 

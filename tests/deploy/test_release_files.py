@@ -108,13 +108,14 @@ def test_the_sbom_and_the_licences_cover_what_is_shipped(files):
     components = json.loads((files / f"{NAME}.cdx.json").read_text())["components"]
     names = {component["name"] for component in components}
     versions = {component["name"]: component["version"] for component in components}
-    for library in ("rocksdb", "librdkafka", "jemalloc", "zstd", "rust-std"):
+    for library in ("rocksdb", "librdkafka", "jemalloc", "zstd", "rust-std", "libstdc++"):
         assert re.fullmatch(r"\d+\.\d+\.\d+", versions[library])
     assert versions["rust-librocksdb-sys"].endswith(f"+{versions['rocksdb']}")
     assert {"tokio", "openraft", "rust-librocksdb-sys", "preact", "libssl3"} <= names
-    assert not {"proptest", "esbuild", "ottla-node"} & names
+    assert not {"proptest", "esbuild", "ottla-node", "libstdc++6"} & names
     text = (files / "THIRD-PARTY-LICENSES.txt").read_text()
     assert "The LevelDB Authors" in text and re.search(r"^uplot \S+ \(LICENSE\)$", text, re.M)
+    assert f"libstdc++ {versions['libstdc++']}: GPL-3.0-or-later WITH GCC-exception-3.1" in text.splitlines()
     assert "AGPL" not in text and b"toku_" not in Path(tools.ottla()).read_bytes()
 
 
@@ -132,6 +133,27 @@ def test_a_wrong_binary_or_a_changed_tree_is_refused(checkout, tmp_path):
     assert refused.returncode and "the tree has changes" in refused.stderr and "cargo" not in refused.stdout
     output("git", "-c", "user.name=test", "-c", "user.email=test@example.com", "commit", "-am", "change", cwd=copy)
     assert "was not built from commit" in build(copy, tmp_path).stderr
+
+
+@pytest.mark.parametrize(
+    "library, version, refusal",
+    [
+        ("libstdc++.so.6", "GLIBCXX_3.4", "needs a shared libstdc++"),
+        ("libgcc_s.so.1", "GCC_14.0.0", "needs the symbol version GCC_14.0.0"),
+        ("libm.so.6", "GLIBC_2.38", "needs the symbol version GLIBC_2.38"),
+    ],
+)
+def test_a_binary_that_needs_other_libraries_is_refused(checkout, tmp_path, library, version, refusal):
+    commit = output("git", "rev-parse", "HEAD", cwd=checkout).strip()
+    (tmp_path / "versions").write_text(f"{version} {{ global: f; }};")
+    (tmp_path / "library.c").write_text("void f(void) {}")
+    (tmp_path / "main.c").write_text(f'void f(void); char commit[] = "{commit}"; int main(void) {{ f(); }}')
+    options = f"-Wl,-soname={library},--version-script=versions"
+    output("gcc", "-shared", options, "-o", "library.so", "library.c", cwd=tmp_path)
+    output("gcc", "-o", "ottla", "main.c", "library.so", cwd=tmp_path)
+    command = [checkout / "deploy/release/build", tmp_path, f"--{platform.machine()}", tmp_path / "ottla"]
+    refused = subprocess.run(command, capture_output=True, text=True)
+    assert refused.returncode and refusal in refused.stderr
 
 
 def test_a_system_with_newer_libraries_is_refused(checkout, tmp_path):
