@@ -52,7 +52,7 @@ class Kafka:
         self.settings[key] = f"{self.settings[key]},{protocol}:{protocol}"
         return address
 
-    def join(self, controller: "Kafka", node_id: int) -> None:
+    def join(self, controller: Kafka, node_id: int) -> None:
         """Makes this node a broker in the cluster of `controller`. Call it before the node starts."""
         self.settings |= {
             "process.roles": "broker",
@@ -61,7 +61,7 @@ class Kafka:
             "listeners": f"PLAINTEXT://{self.address}",
         }
 
-    def __enter__(self) -> "Kafka":
+    def __enter__(self) -> Kafka:
         self.file.write_text("".join(f"{key}={value}\n" for key, value in self.settings.items()))
         self._spawn("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(self.file))
         if self.process.wait() != 0:

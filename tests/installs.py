@@ -12,10 +12,16 @@ import platform
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tarfile
 import zipfile
 from collections.abc import Callable
 
+CHECKOUT = pathlib.Path(__file__).resolve().parent.parent
+# 3.14 until lz4, which kafka-python needs, has a build for 3.15.
+PYTHON = (CHECKOUT / ".python-version").read_text().strip()
+JAVAC = ("javac", "--release", "25")
+COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
 TIMEOUT_S = 600
 MICROMAMBA = "https://micro.mamba.pm/api/micromamba/linux-{}/2.9.0"
 
@@ -48,7 +54,7 @@ def _create(folder: pathlib.Path, name: str, fill: Callable[..., None], registry
 
     def run(*command, cwd=folder, limit_s=TIMEOUT_S):
         if command[0] == "mvn":
-            # Maven 3.8 does not lock its local repository.
+            # One Maven at a time: they share a local repository.
             command = ("flock", "--no-fork", str(root("maven.lock")), *command)
         with log.open("ab") as out:
             subprocess.run(command, cwd=cwd, stdout=out, stderr=out, stdin=subprocess.DEVNULL, check=True, timeout=limit_s)
@@ -60,6 +66,30 @@ def _create(folder: pathlib.Path, name: str, fill: Callable[..., None], registry
     except (OSError, subprocess.SubprocessError, tarfile.TarError, zipfile.BadZipFile) as error:
         raise InstallError(f"cannot install {name} from {registry}: {error} (see {log})") from error
     (folder / "complete").touch()
+
+
+def environment(area, name, pin, *arguments, version=PYTHON):
+    """The folder of a virtual environment that `pip install ARGUMENTS` fills."""
+    python = interpreter(version)
+
+    def fill(folder, run):
+        run(python, "-m", "venv", str(folder))
+        run(str(folder / "bin" / "pip"), "install", "--disable-pip-version-check", *arguments)
+
+    return install(area, name, f"{version} {python} ".encode() + pin, fill, "PyPI")
+
+
+def interpreter(version=PYTHON):
+    """The path of Python `version`, such as 3.14: this machine's, or else conda-forge's."""
+    if sysconfig.get_python_version() == version:
+        return os.path.realpath(sys.executable)
+    if found := shutil.which(f"python{version}"):
+        # It may be a version manager's shim, which chooses by the working directory, and may have nothing to run.
+        command = [found, "-c", "import sys; print(sys.executable)"]
+        answer = subprocess.run(command, cwd=CHECKOUT, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+        if answer.returncode == 0:
+            return os.path.realpath(answer.stdout.strip())
+    return os.path.realpath(program("tools", f"python{version}", f"python={version}") / "bin" / "python")
 
 
 def program(area, name, package):

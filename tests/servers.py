@@ -25,7 +25,7 @@
 | duckdb | a Python with DuckDB, the reference for SQL results | PyPI |
 | models | a Python with XGBoost and LightGBM, the references for model scores | PyPI |
 | training | a Python that trains XGBoost on Parquet files, for the model example | PyPI |
-| kserve | XGBoost and LightGBM with KServe's model server | PyPI |
+| kserve | a Python 3.13 with LightGBM and KServe's model server | PyPI |
 | nextest | cargo-nextest, which runs the Rust tests | conda-forge |
 """
 
@@ -36,29 +36,30 @@ from collections.abc import Callable
 import installs
 
 HERE = pathlib.Path(__file__).resolve().parent
-COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 JDK = "openjdk=25.0.2"
 SEAWEEDFS = "seaweedfs=4.18"
-MOTO = ("moto[glue,s3]==5.2.7", "flask==3.1.3", "flask-cors==6.0.5")
-MSK_SIGNER = ("aws-msk-iam-sasl-signer-python==1.0.2", "botocore==1.45.9")
+MOTO = ("moto[glue,s3]==5.2.7", "flask==3.1.3", "flask-cors==6.1.0")
+MSK_SIGNER = ("aws-msk-iam-sasl-signer-python==1.0.2", "botocore==1.45.15")
 LAMBDA_EMULATOR = "github.com/aws/aws-lambda-runtime-interface-emulator/cmd/aws-lambda-rie@v0.0.0-20261030222936-bef5c4ba774d"
-LAMBDA_RUNTIME = ("awslambdaric==4.2.2", "aws-lambda-powertools==3.37.0", "botocore==1.45.9")
+LAMBDA_RUNTIME = ("awslambdaric==4.2.3", "aws-lambda-powertools==3.42.3", "botocore==1.45.15")
 WEBHOOKS = "standardwebhooks==1.4.2"
 NEXTEST = "cargo-nextest=0.9.132"
 DUCKDB = "duckdb==2.0.1"
-MODELS = ("xgboost-cpu==3.2.0", "lightgbm==4.7.0", "pandas==2.3.3")
-PYARROW = "pyarrow==26.0.1"
-READER = (PYARROW, "sqlglot==30.40.0", DUCKDB, "fastavro==1.14.0", "cramjam==2.14.0", "backports.zstd==1.8.0")
+LIGHTGBM = "lightgbm==4.7.0"
+PANDAS = "pandas==3.1.2"
+# The XGBoost that wrote broker/model/tests/fixtures, which cover its file format and its faults.
+MODELS = ("xgboost-cpu==3.2.0", LIGHTGBM, PANDAS)
+# KServe requires Python before 3.14 and pandas before 3.
+KSERVE_PYTHON = "3.13"
+KSERVE = ("kserve==0.21.0", LIGHTGBM, "pandas==2.3.3")
+PYARROW = "pyarrow==27.0.0"
+TRAINING = ("xgboost-cpu==3.4.1", PANDAS, PYARROW)
+READER = (PYARROW, "sqlglot==30.42.0", DUCKDB, "fastavro==1.16.0", "cramjam==2.16.0")
 
 
-def _packages(name, packages):
+def _packages(name, packages, version=installs.PYTHON):
     """A virtual environment with these packages of PyPI."""
-
-    def fill(folder, run):
-        run("python3", "-m", "venv", str(folder))
-        run(str(folder / "bin" / "pip"), "install", "--disable-pip-version-check", *packages)
-
-    return installs.install("servers", name, " ".join(packages).encode(), fill, "PyPI")
+    return installs.environment("servers", name, " ".join(packages).encode(), *packages, version=version)
 
 
 def seaweedfs():
@@ -70,12 +71,14 @@ def moto():
 
 
 def aws_lambda() -> pathlib.Path:
+    python = installs.interpreter()
+
     def fill(folder: pathlib.Path, run: Callable[..., None]) -> None:
-        run("python3", "-m", "venv", str(folder))
+        run(python, "-m", "venv", str(folder))
         run(str(folder / "bin" / "pip"), "install", "--disable-pip-version-check", *LAMBDA_RUNTIME)
         run("env", f"GOBIN={folder / 'bin'}", "go", "install", LAMBDA_EMULATOR)
 
-    pin = " ".join([LAMBDA_EMULATOR, *LAMBDA_RUNTIME]).encode()
+    pin = " ".join([installs.PYTHON, python, LAMBDA_EMULATOR, *LAMBDA_RUNTIME]).encode()
     return installs.install("servers", "lambda", pin, fill, "PyPI and the Go module proxy")
 
 
@@ -96,11 +99,11 @@ def models() -> pathlib.Path:
 
 
 def training() -> pathlib.Path:
-    return _packages("training", [*MODELS, PYARROW])
+    return _packages("training", TRAINING)
 
 
 def kserve() -> pathlib.Path:
-    return _packages("kserve", [*MODELS, "kserve==0.21.0"])
+    return _packages("kserve", KSERVE, KSERVE_PYTHON)
 
 
 def nextest():
@@ -117,7 +120,7 @@ def opensearch():
     pom, main = source / "pom.xml", source / "OpenSearchServer.java"
 
     def fill(folder, run):
-        run("mvn", "-q", "-B", "-f", str(pom), COPY, f"-DoutputDirectory={folder / 'jars'}")
+        run("mvn", "-q", "-B", "-f", str(pom), installs.COPY_JARS, f"-DoutputDirectory={folder / 'jars'}")
         installs.add_program(folder / "jdk", JDK, run)
         jars = ":".join(str(jar) for jar in sorted((folder / "jars").glob("*.jar")))
         options = ["-proc:none", "-nowarn", "-cp", jars, "-d", str(folder / "classes")]
@@ -131,7 +134,7 @@ def _jars(name, pom):
     """A folder with the jars that `pom` depends on."""
 
     def fill(folder, run):
-        run("mvn", "-q", "-B", "-f", str(pom), COPY, f"-DoutputDirectory={folder}")
+        run("mvn", "-q", "-B", "-f", str(pom), installs.COPY_JARS, f"-DoutputDirectory={folder}")
 
     return installs.install("deploy", name, pom.read_bytes(), fill, "Maven Central")
 

@@ -1,4 +1,5 @@
-<!-- Debezium's PostgreSQL connector and transforms, as a plugin: the worker provides Kafka's own jars. -->
+<!-- Debezium's PostgreSQL connector and transforms, as a plugin: the worker provides Kafka's own jars.
+     The scripts in broker/connect/tests/scripts record the results of 3.7. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla</groupId>

@@ -40,12 +40,8 @@ def faust():
 
 
 def _environment(name, requirements):
-    def fill(folder, run):
-        run("python3", "-m", "venv", str(folder))
-        run(str(folder / "bin" / "pip"), "install", "--disable-pip-version-check", "--no-deps", "-r", str(requirements))
-
-    need_programs({"python3": "python3-venv"})
-    return _install(name, [requirements], fill, "PyPI") / "bin" / "python"
+    folder = installs.environment("clients", name, requirements.read_bytes(), "--no-deps", "-r", str(requirements))
+    return folder / "bin" / "python"
 
 
 def jars():
@@ -55,15 +51,14 @@ def jars():
 
 def _jars(name, pom, checksums=None):
     def fill(folder, run):
-        copy = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
-        run("mvn", "-q", "-B", "-Dstyle.color=never", "-f", str(pom), copy, f"-DoutputDirectory={folder}")
+        run("mvn", "-q", "-B", "-Dstyle.color=never", "-f", str(pom), installs.COPY_JARS, f"-DoutputDirectory={folder}")
         if checksums:
             found = {f"{hashlib.sha256(jar.read_bytes()).hexdigest()}  {jar.name}" for jar in folder.glob("*.jar")}
             if differences := found ^ set(checksums.read_text().splitlines()):
                 names = sorted({line.split()[-1] for line in differences})
                 raise InstallError(f"the jars in {folder} do not match {checksums}: {', '.join(names)}")
 
-    need_programs({"mvn": "maven", "java": "openjdk-17-jdk-headless", "javac": "openjdk-17-jdk-headless"})
+    need_programs({"mvn": "maven", "java": "openjdk-25-jdk-headless", "javac": "openjdk-25-jdk-headless"})
     return _install(name, [pom, checksums] if checksums else [pom], fill, "Maven Central")
 
 
@@ -77,9 +72,9 @@ def _classes(name, directory, libraries):
 
     def fill(folder, run):
         options = ["-Xlint:all,-path,-processing", "-Werror", "-cp", f"{libraries}/*", "-d", str(folder)]
-        run("javac", *options, *map(str, sources))
+        run(*installs.JAVAC, *options, *map(str, sources))
 
-    pin = libraries.name.encode() + b"".join(path.read_bytes() for path in sources)
+    pin = " ".join([*installs.JAVAC, libraries.name]).encode() + b"".join(path.read_bytes() for path in sources)
     return installs.install("clients", name, pin, fill, "javac")
 
 
@@ -125,7 +120,7 @@ def burrow():
 
 
 def sdist(requirement):
-    """The unpacked source distribution of a pinned package, such as kafka-python==3.0.12."""
+    """The unpacked source distribution of a pinned package, such as kafka-python==3.0.13."""
     interpreter = python()
     pin = HERE / "python" / "requirements.txt"
     name = requirement.split("==")[0]

@@ -98,7 +98,7 @@ def _registry(bootstrap, folder):
 
 def _upstream_kafka_python(bootstrap, folder):
     script = HERE / "upstream" / "kafka-python" / "run"
-    return [str(cache.python()), str(script), bootstrap, str(folder)], {"SDIST": str(cache.sdist("kafka-python==3.0.12"))}
+    return [str(cache.python()), str(script), bootstrap, str(folder)], {"SDIST": str(cache.sdist("kafka-python==3.0.13"))}
 
 
 def _old_clients(bootstrap, folder):

@@ -1,6 +1,6 @@
 module ottla/tests/sarama
 
-go 1.19
+go 1.27
 
 require github.com/Shopify/sarama v1.30.0
 

@@ -66,7 +66,7 @@ class Plugins:
         try:
             self.provide_volumes()
             self.enforce_policies()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             traceback.print_exc()
             self.connection.close()
 

@@ -20,12 +20,8 @@ def _install(name, pin, fill, registry):
 def python():
     """The interpreter of a virtual environment with requirements.txt."""
     requirements = HERE / "requirements.txt"
-
-    def fill(folder, run):
-        run("python3", "-m", "venv", str(folder))
-        run(str(folder / "bin" / "pip"), "install", "--disable-pip-version-check", "--no-deps", "-r", str(requirements))
-
-    return _install("python", requirements.read_bytes(), fill, "PyPI") / "bin" / "python"
+    folder = installs.environment("deploy", "python", requirements.read_bytes(), "--no-deps", "-r", str(requirements))
+    return folder / "bin" / "python"
 
 
 helm = installs.helm

@@ -8,7 +8,7 @@ import urllib.request
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from confluent_kafka import (
     OFFSET_BEGINNING,
@@ -27,14 +27,13 @@ from harness.ports import wait_for
 from harness.prometheus import Broker
 from link import batches
 
-T = TypeVar("T")
 WAIT_S = 300
 # The exit code of a promotion that has obstacles.
 BLOCKED = 4
 LEVELS = ["read_committed", "read_uncommitted"]
 
 
-def eventually(check: Callable[[], T]) -> T:
+def eventually[T](check: Callable[[], T]) -> T:
     """Repeats `check` until it raises no error and does not return False."""
     deadline, pause_s = time.monotonic() + WAIT_S, 0.1
     while True:
@@ -42,7 +41,7 @@ def eventually(check: Callable[[], T]) -> T:
             result = check()
             assert result is not False, "the condition does not hold"
             return result
-        except (AssertionError, KafkaException, KeyError, OSError):
+        except AssertionError, KafkaException, KeyError, OSError:
             if time.monotonic() > deadline:
                 raise
         time.sleep(pause_s)
@@ -212,7 +211,7 @@ class Link:
 
             def has_reached(topic: str = topic, goal: list[int] = goal) -> None:
                 ends = self.target.ends(topic)
-                assert len(ends) == len(goal) and all(map(int.__ge__, ends, goal)), (topic, ends, goal)
+                assert len(ends) == len(goal) and all(map(int.__ge__, ends, goal, strict=True)), (topic, ends, goal)
 
             try:
                 eventually(has_reached)

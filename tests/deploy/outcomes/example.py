@@ -146,7 +146,7 @@ class Example(Pipeline):  # type: ignore[misc]
         wait_for("the stop", lambda: not ask("GET", f"{self.connect}/connectors/{name}/status")[1]["tasks"], WAIT_S)
 
     @contextlib.contextmanager
-    def running(self) -> Iterator["Example"]:
+    def running(self) -> Iterator[Example]:
         with self._receiving(), self, contextlib.ExitStack() as stack:
             keys = {"bootstrap.servers": self.bootstrap, "group.id": "observer", "enable.auto.commit": False}
             self.observer = stack.enter_context(contextlib.closing(Consumer(keys)))

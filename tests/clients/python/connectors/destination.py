@@ -13,7 +13,7 @@ CLASSES = ("Webhook", "OpenSearch", "S3", "Sns")
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
-    server: "Destination"
+    server: Destination
 
     def respond(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))

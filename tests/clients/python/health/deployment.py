@@ -98,7 +98,7 @@ class Deployment:
         path.write_text("\n".join(lines if value is None else [*lines, f"{key}={value}"]) + "\n")
 
     @contextlib.contextmanager
-    def running(self) -> Iterator["Deployment"]:
+    def running(self) -> Iterator[Deployment]:
         logins = {
             role + key: value for role in ("", "admin.", "consumer.", "producer.") for key, value in LOGIN.items()
         }
