@@ -18,7 +18,7 @@
     <dependency>
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-core</artifactId>
-      <version>2.26.1</version>
+      <version>2.25.5</version>
     </dependency>
   </dependencies>
 </project>
