@@ -64,6 +64,8 @@ fn compile_cpu_check() {
         .collect();
     cc::Build::new()
         .file("src/cpu_check.c")
+        // C23, by the name that the image's Debian 12 compiler also accepts.
+        .std("c2x")
         .define("REQUIRED_FEATURES", checks.as_str())
         // The check itself must run on any x86-64 CPU.
         .flag("-march=x86-64")

@@ -101,6 +101,7 @@ const X86_FEATURES: &[(&str, &str)] = &[
 
 fn main() -> Result<(), Box<dyn Error>> {
     compile_adapters()?;
+    prefer_static_libstdcxx()?;
     for name in ["ROCKSDB_LIB_DIR", "ROCKSDB_COMPILE", "OTTLA_ROCKSDB_CACHE"] {
         println!("cargo::rerun-if-env-changed={name}");
     }
@@ -149,7 +150,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn compile_adapters() -> Result<(), Box<dyn Error>> {
     let sources = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
     let mut build = cc::Build::new();
-    build.cpp(true).std("c++20").debug(false).flag("-fno-rtti");
+    build.cpp(true).std("c++23").debug(false).flag("-fno-rtti");
     build.include(sources.join(env::var("DEP_ROCKSDB_INCLUDE")?));
     // RocksDB's internal headers are not free of warnings.
     build.flag("-isystem").flag(sources.join("rocksdb"));
@@ -163,10 +164,25 @@ fn compile_adapters() -> Result<(), Box<dyn Error>> {
     Ok(build.try_compile("ottla_file_system")?)
 }
 
+/// A compiler's C++ library can be newer than that of the systems that the binary must run on. rust-librocksdb-sys asks
+/// for `-lstdc++`, so the linker is given a directory that has only the static library.
+fn prefer_static_libstdcxx() -> Result<(), Box<dyn Error>> {
+    let mut compiler = cc::Build::new().cpp(true).try_get_compiler()?.to_command();
+    let found = compiler.arg("-print-file-name=libstdc++.a").output()?;
+    let library = PathBuf::from(str::from_utf8(&found.stdout)?.trim());
+    // Some distributions package it separately.
+    if library.is_absolute() {
+        let directory = PathBuf::from(env::var("OUT_DIR")?);
+        fs::copy(library, directory.join("libstdc++.a"))?;
+        println!("cargo::rustc-link-search=native={}", directory.display());
+    }
+    Ok(())
+}
+
 /// The compiler and its flags. They do not depend on Cargo's profile, so all profiles share one library.
 fn configure() -> Result<cc::Build, env::VarError> {
     let mut build = cc::Build::new();
-    // -O2, as in RocksDB's own release build.
+    // C++20 and -O2, as in RocksDB's own release build.
     build.cpp(true).std("c++20").opt_level(2).debug(false);
     build
         .warnings(false)
@@ -219,7 +235,8 @@ fn cache_key(sources: &Path, build: &cc::Build) -> Result<String, Box<dyn Error>
         digest.update([0]);
     }
     let version = sources.file_name().unwrap_or_default().display();
-    Ok(format!("{version}-{:.16x}", digest.finalize()))
+    let prefix = u64::from_be_bytes(digest.finalize()[..8].try_into()?);
+    Ok(format!("{version}-{prefix:016x}"))
 }
 
 fn compile(mut build: cc::Build, sources: &Path, work: &Path) -> Result<(), Box<dyn Error>> {

@@ -101,11 +101,11 @@ impl<R: BufRead> Text<R> {
 
 /// Decodes and removes the complete characters.
 fn take_utf16(bytes: &mut Vec<u8>, encoding: Encoding) -> io::Result<String> {
-    let unit = |pair: &[u8]| match encoding {
-        Encoding::Utf16Be => u16::from_be_bytes([pair[0], pair[1]]),
-        _ => u16::from_le_bytes([pair[0], pair[1]]),
+    let unit = |pair: &[u8; 2]| match encoding {
+        Encoding::Utf16Be => u16::from_be_bytes(*pair),
+        _ => u16::from_le_bytes(*pair),
     };
-    let mut units: Vec<u16> = bytes.chunks_exact(2).map(unit).collect();
+    let mut units: Vec<u16> = bytes.as_chunks().0.iter().map(unit).collect();
     units.pop_if(|last| (0xd800..0xdc00).contains(last));
     bytes.drain(..units.len() * 2);
     String::from_utf16(&units).map_err(|_| invalid_utf16())

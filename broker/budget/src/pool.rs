@@ -92,7 +92,7 @@ impl Pool {
 
     fn take(&self, bytes: usize) -> Result<(), Refusal> {
         let fits = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.limit());
-        if self.used.fetch_update(Relaxed, Relaxed, fits).is_err() {
+        if self.used.try_update(Relaxed, Relaxed, fits).is_err() {
             return Err(Refusal::full(self.purpose, self.limit()));
         }
         match self.parent {

@@ -127,8 +127,8 @@ impl Durable {
 fn encode(mark: &Mark) -> [u8; FIELDS_BYTES + 4] {
     let mut slot = [0; FIELDS_BYTES + 4];
     let fields = [MAGIC, mark.syncs, mark.manifest, mark.manifest_bytes];
-    for (place, field) in slot.chunks_exact_mut(8).zip(fields) {
-        place.copy_from_slice(&field.to_be_bytes());
+    for (place, field) in slot.as_chunks_mut().0.iter_mut().zip(fields) {
+        *place = field.to_be_bytes();
     }
     let crc = crc32c::crc32c(&slot[..FIELDS_BYTES]);
     slot[FIELDS_BYTES..].copy_from_slice(&crc.to_be_bytes());

@@ -71,7 +71,8 @@ fn build(folder: &Path) -> PathBuf {
     let (source, library) = (folder.join("random.c"), folder.join("random.so"));
     fs::write(&source, include_str!("fixed_random.c")).expect("the source is written");
     let done = Command::new("cc")
-        .args(["-shared", "-fPIC", "-O1", "-Wall", "-Wextra", "-o"])
+        .args(["-std=gnu23", "-shared", "-fPIC"])
+        .args(["-O1", "-Wall", "-Wextra", "-o"])
         .args([&library, &source])
         .output()
         .expect("cc runs: the build needs it, too");

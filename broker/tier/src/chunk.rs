@@ -64,8 +64,10 @@ impl Chunk {
 
     pub(crate) fn decode(mut bytes: Bytes, batch_bytes: usize) -> Option<Chunk> {
         let rest = (batch_bytes <= bytes.len()).then(|| bytes.split_off(batch_bytes))?;
-        let aborted = rest
-            .chunks_exact(ABORTED_BYTES)
+        let (rows, _) = rest.as_chunks::<ABORTED_BYTES>();
+        let aborted = rows
+            .iter()
+            .map(|row| row.as_slice())
             .map(|mut row| AbortedTransaction {
                 producer_id: row.get_i64(),
                 first_offset: row.get_i64(),

@@ -55,7 +55,7 @@ impl Run {
         };
         let taken = self
             .records_left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         taken.is_ok()
     }
 }

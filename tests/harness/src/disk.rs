@@ -229,7 +229,7 @@ pub(crate) fn compiled(source: &str, output: &str, flags: &[&str]) -> PathBuf {
     // Other processes may compile it at the same time; none may load a partial file.
     let partial = output.with_extension(std::process::id().to_string());
     let done = Command::new("cc")
-        .args(["-O1", "-Wall", "-Wextra", "-o"])
+        .args(["-std=gnu23", "-O1", "-Wall", "-Wextra", "-o"])
         .arg(&partial)
         .args(flags)
         .arg(&source)

@@ -28,6 +28,9 @@ pub mod reader;
 pub mod security;
 pub mod workload;
 
+// Cargo.toml says why it is a dependency.
+use apache_avro as _;
+
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

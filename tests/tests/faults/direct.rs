@@ -108,7 +108,7 @@ async fn a_close_on_a_full_disk_waits_for_space_or_the_shutdown() {
             let mut connection = connect(&broker).await;
             disk.fail_writes(kind::BLOB, Errno::ENOSPC, u32::MAX);
             let fill = async {
-                for number in 1000.. {
+                for number in 1000..1_000_000 {
                     if produce(&mut connection, number, SMALL_BYTES).await == 0 {
                         acknowledged.push(number);
                     }

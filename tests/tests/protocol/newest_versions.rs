@@ -377,7 +377,7 @@ async fn a_group_that_is_not_deleted_has_an_error_message() {
         let request = DeleteGroupsRequest::default().with_groups_names(vec![text(&group).into()]);
         let mut body = Vec::new();
         request.encode(&mut body, 2).unwrap();
-        let absent = Some("the group does not exist").filter(|_| !is_reference());
+        let absent = (!is_reference()).then_some("the group does not exist");
         for (code, message) in [(0, None), (code::GROUP_ID_NOT_FOUND, absent)] {
             let mut expected = vec![0; 4];
             put_count(&mut expected, 1);

@@ -111,7 +111,7 @@ impl Queue {
             ("delivery.count", deliveries.to_string()),
             ("message", message.to_owned()),
         ];
-        let record = Some(numbered(offset)).filter(|_| is_copied);
+        let record = is_copied.then(|| numbered(offset));
         let record = record.unwrap_or_default();
         Letter {
             key: record.key,

@@ -29,7 +29,10 @@ pub(super) fn code_point(input: &mut Input) -> Result<u32, Error> {
 /// Two digits, or any number in braces.
 fn hexadecimal(input: &mut Input) -> Option<u32> {
     let digits = match input.eat("{") {
-        true => Some(input.digits(16, usize::MAX)).filter(|_| input.eat("}")),
+        true => {
+            let digits = input.digits(16, usize::MAX);
+            input.eat("}").then_some(digits)
+        }
         false => Some(input.digits(16, 2)).filter(|digits| digits.len() == 2),
     };
     let code = u32::from_str_radix(digits?, 16).ok()?;

@@ -350,6 +350,6 @@ fn member_id(text: &str) -> String {
 
 fn unhex(text: &str) -> Bytes {
     let digit = |b: u8| char::from(b).to_digit(16).expect("hexadecimal") as u8;
-    let pair = |p: &[u8]| digit(p[0]) << 4 | digit(p[1]);
-    text.as_bytes().chunks_exact(2).map(pair).collect()
+    let pair = |p: &[u8; 2]| digit(p[0]) << 4 | digit(p[1]);
+    text.as_bytes().as_chunks().0.iter().map(pair).collect()
 }

@@ -78,7 +78,7 @@ impl Voters {
         let mut backoff = Backoff::new(SEARCH_PAUSE_MIN, SEARCH_PAUSE_MAX);
         let (known, config) = (metadata.known_voters(), metadata.config());
         let me = config.node_id;
-        for round in 0.. {
+        for round in 0..usize::MAX {
             let mut ids = known.ids();
             let is_led = metadata
                 .leader_node()

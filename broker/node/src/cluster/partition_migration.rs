@@ -102,7 +102,7 @@ impl Moves {
         let (mut scanned_at, mut changed_at, mut offset) = (0, 0, -1);
         let mut ticks = tokio::time::interval(Duration::from_millis(PARTITION_MOVE_LOOK_MS));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        for look in 0u64.. {
+        for look in 0..u64::MAX {
             ticks.tick().await;
             let image = self.metadata.current();
             let now = self.situation(&image);

@@ -194,7 +194,7 @@ pub(super) fn asked(ShareCall { group_id, kind }: ShareCall) -> Option<Asked> {
                 .collect();
             Operation::Delete {
                 stamp,
-                topics: Some(ids?).filter(|_| !all),
+                topics: (!all).then_some(ids?),
             }
         }
     };

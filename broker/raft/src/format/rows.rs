@@ -449,7 +449,7 @@ pub(crate) fn encode_partition(state: &PartitionState) -> Bytes {
         .i64(state.max_timestamp_offset());
     row.u64(state.position_bytes)
         .u64(state.start_position_bytes);
-    row.u64(state.indexed_position_bytes.map_or(u64::MAX, |p| p));
+    row.u64(state.indexed_position_bytes.unwrap_or(u64::MAX));
     row.u32(state.epochs.len() as u32);
     for e in &state.epochs {
         row.i32(e.epoch).i64(e.start_offset);

@@ -136,7 +136,7 @@ impl GroupCheck {
     pub fn members(&self) -> Members {
         Members {
             voter_sets: self.membership.get_joint_config().clone(),
-            learners: self.membership.learner_ids().collect(),
+            learners: self.membership.non_write_voter_ids().collect(),
         }
     }
 

@@ -3,8 +3,7 @@
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
 use ottla_log::{IndexRow, StoreError};
@@ -12,7 +11,7 @@ use ottla_proto::peer;
 
 use crate::format::rows;
 use crate::model::command::{Command, GroupEntry, Outcome, Payload};
-use crate::model::types::{self, Entry, EntryPayload, LogId, TypeConfig, Vote};
+use crate::model::types::{self, AppendResult, Entry, EntryPayload, LogId, TypeConfig, Vote};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
@@ -175,31 +174,33 @@ pub(crate) fn append(append: peer::Append) -> Result<AppendEntriesRequest<TypeCo
     })
 }
 
-type AppendResult = peer::append_reply::Result;
+type Reply = peer::append_reply::Result;
 
-pub(crate) fn put_append_result(result: StreamAppendResult<TypeConfig>) -> AppendResult {
+/// The peer protocol has no field for a conflict's hint, so the leader searches for the last matching entry.
+pub(crate) fn put_append_result(result: AppendResult) -> Reply {
     match result {
-        Ok(last) => AppendResult::Matched(peer::Matched {
+        Ok(last) => Reply::Matched(peer::Matched {
             last: put_last(last.as_ref()),
         }),
-        Err(StreamAppendError::Conflict(id)) => AppendResult::Conflict(put_log_id(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => AppendResult::HigherVote(put_vote(&vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Reply::Conflict(put_log_id(&log_id)),
+        Err(AppendError::HigherVote(vote)) => Reply::HigherVote(put_vote(&vote)),
     }
 }
 
 /// `Err` is why the session failed.
-pub(crate) fn append_result(
-    result: Option<AppendResult>,
-) -> std::result::Result<StreamAppendResult<TypeConfig>, String> {
+pub(crate) fn append_result(result: Option<Reply>) -> std::result::Result<AppendResult, String> {
     Ok(match result {
-        Some(AppendResult::Matched(matched)) => Ok(matched.last.as_ref().map(log_id)),
-        Some(AppendResult::Conflict(id)) => Err(StreamAppendError::Conflict(log_id(&id))),
-        Some(AppendResult::HigherVote(higher)) => {
+        Some(Reply::Matched(matched)) => Ok(matched.last.as_ref().map(log_id)),
+        Some(Reply::Conflict(id)) => Err(AppendError::Conflict {
+            log_id: log_id(&id),
+            hint: None,
+        }),
+        Some(Reply::HigherVote(higher)) => {
             let higher = vote(&Some(higher)).map_err(|e| e.to_string())?;
-            Err(StreamAppendError::HigherVote(higher))
+            Err(AppendError::HigherVote(higher))
         }
-        Some(AppendResult::Failed(why)) => return Err(why),
-        Some(AppendResult::Lacks(index)) => return Err(format!("it lacks entry {index}")),
+        Some(Reply::Failed(why)) => return Err(why),
+        Some(Reply::Lacks(index)) => return Err(format!("it lacks entry {index}")),
         None => return Err("an append was answered without a result".to_owned()),
     })
 }
@@ -208,14 +209,14 @@ pub(crate) fn put_vote_request(request: &VoteRequest<TypeConfig>) -> peer::VoteR
     peer::VoteRequest {
         vote: Some(put_vote(&request.vote)),
         last: put_last(request.last_log_id.as_ref()),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// Without `leadership_transfer`, for which openraft needs the voter's own vote.
 pub(crate) fn vote_request(request: &peer::VoteRequest) -> Result<VoteRequest<TypeConfig>> {
-    let mut decoded = VoteRequest::new(vote(&request.vote)?, request.last.as_ref().map(log_id));
-    decoded.leadership_transfer = request.leadership_transfer;
-    Ok(decoded)
+    let last = request.last.as_ref().map(log_id);
+    Ok(VoteRequest::new(vote(&request.vote)?, last))
 }
 
 pub(crate) fn put_vote_reply(reply: &VoteResponse<TypeConfig>) -> peer::VoteReply {

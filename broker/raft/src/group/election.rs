@@ -9,7 +9,7 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use ottla_proto::limits::GROUP_WATCH_MS;
 
 use crate::group::Group;
-use crate::model::types::{self, RaftState, Vote};
+use crate::model::types::{self, RaftState, TypeConfig, Vote};
 use crate::transport::node_of;
 use crate::transport::peers::Presence;
 
@@ -127,9 +127,16 @@ impl Group {
         };
         let last = self.raft.data_metrics().borrow_watched().last_log;
         let mut request = VoteRequest::new(Vote::new(term + 1, other), last);
-        request.leadership_transfer = true;
+        self.override_lease(&mut request).await;
         let _ = self.raft.vote(request).await;
         let _ = self.raft.trigger().elect(false).await;
+    }
+
+    /// Makes a request part of a leadership transfer from this replica's leader, whose lease then does not hold it back.
+    /// The peer protocol does not name that leader. A delayed request cannot depose a later one, because its term is too low.
+    pub(crate) async fn override_lease(&self, request: &mut VoteRequest<TypeConfig>) {
+        let vote = self.raft.with_raft_state(|state| *state.vote_ref());
+        request.leadership_transfer_from = vote.await.ok();
     }
 
     /// Whether the leader that this replica follows may count on it not to vote. openraft keeps that promise, but for one

@@ -93,7 +93,8 @@ fn error(failure: Failure) -> MembershipError {
         RaftError::Fatal(fatal) => MembershipError::Stopped(fatal.to_string()),
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => MembershipError::NotLeader,
         RaftError::APIError(ClientWriteError::ChangeMembershipError(e)) => match e {
-            ChangeMembershipError::InProgress(_) => MembershipError::InProgress,
+            ChangeMembershipError::InProgress(_)
+            | ChangeMembershipError::UncommittedLeaderLog(_) => MembershipError::InProgress,
             ChangeMembershipError::LearnerNotFound(missing) => {
                 MembershipError::NotMember(missing.node_id)
             }
@@ -118,7 +119,7 @@ impl Group {
         let membership = seen.membership_config.membership();
         (
             membership.voter_ids().collect(),
-            membership.learner_ids().collect(),
+            membership.non_write_voter_ids().collect(),
         )
     }
 
@@ -434,7 +435,7 @@ impl Group {
         }
     }
 
-    /// Makes `voters` the group's voters, by joint consensus. New ones must be learners that have caught
+    /// Makes `voters` the group's voters, by joint consensus unless all their majorities overlap. New ones must be learners that have caught
     /// up; those left out are told that they are removed.
     pub async fn change_membership(
         &self,

@@ -16,7 +16,7 @@ use openraft::raft::VoteRequest;
 use openraft::type_config::alias::WatchReceiverOf;
 use ottla_log::StoreError;
 use ottla_proto::limits::{DISK_WINDOW_MS, ELECTION_SLOW_SYNC_MS, ELECTION_TIMEOUT_MAX_MS};
-use ottla_proto::peer::{Call, call, call_reply};
+use ottla_proto::peer::{self, Call, call, call_reply};
 use tokio::time::{Instant, timeout};
 
 use crate::disk::report::DiskState;
@@ -108,7 +108,7 @@ impl SlowElection {
         if !self.log.history.may_elect(last) {
             return;
         }
-        let mut request = VoteRequest::new(vote, last);
+        let mut request = wire::put_vote_request(&VoteRequest::new(vote, last));
         let invited = self.log.invited.load(Ordering::Acquire);
         request.leadership_transfer = invited > 0 && invited == vote.leader_id().term - 1;
         let others = self.stalls_ms().into_keys().filter(|voter| *voter != me);
@@ -124,13 +124,13 @@ impl SlowElection {
     }
 
     /// Returns the voter if it grants the request.
-    async fn ask(&self, to: u64, request: &VoteRequest<TypeConfig>) -> Option<u64> {
+    async fn ask(&self, to: u64, request: &peer::VoteRequest) -> Option<u64> {
         let call = Call {
             id: 0,
             group: self.log.id.0,
             from: self.log.replica,
             to,
-            kind: Some(call::Kind::Vote(wire::put_vote_request(request))),
+            kind: Some(call::Kind::Vote(*request)),
         };
         let link = self.peers.get(node_of(to)).link(Channel::Control).await;
         match link.call(call).await.ok()?.result? {

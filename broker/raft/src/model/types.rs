@@ -35,7 +35,8 @@ pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type RaftState = openraft::RaftState<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<u64, EmptyNode>;
-pub(crate) type EntryPayload = openraft::EntryPayload<Payload, u64, EmptyNode>;
+pub(crate) type EntryPayload = openraft::EntryPayload<Payload, Membership>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)

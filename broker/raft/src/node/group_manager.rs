@@ -487,7 +487,7 @@ impl Groups {
             // Followers get an entry while the leader syncs it.
             broadcast_submitted_on_append: self.clustered.then_some(true),
             // Each entry is a write of its own, so that the first is synced while the next are copied.
-            api_batch_capacity: 1,
+            api_batch_capacity: Some(1),
             max_append_entries: Some(1),
             ..Config::default()
         };

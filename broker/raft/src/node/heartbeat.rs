@@ -6,17 +6,17 @@
 use std::pin::pin;
 
 use openraft::Instant as _;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::AppendEntriesRequest;
 use tokio::time::timeout;
 
 use crate::group::Group;
-use crate::model::types::{Instant, RaftState, TypeConfig};
+use crate::model::types::{AppendResult, Instant, RaftState, TypeConfig};
 
 /// An early answer promises not to vote, as any other does, but acknowledges no entry.
 pub(crate) async fn answer(
     group: &Group,
     request: AppendEntriesRequest<TypeConfig>,
-) -> Result<StreamAppendResult<TypeConfig>, String> {
+) -> Result<AppendResult, String> {
     let (vote, previous, received) = (request.vote, request.prev_log_id, Instant::now());
     let last = request.entries.last().map(|e| e.log_id).or(previous);
     let mut append = pin!(group.raft.append_entries(request));
@@ -35,7 +35,5 @@ pub(crate) async fn answer(
             append.await
         }
     };
-    // `into_stream_result` takes a conflict without a previous log id for impossible; so it is.
-    let response = response.map_err(|error| error.to_string())?;
-    Ok(response.into_stream_result(previous, last))
+    response.map_err(|error| error.to_string())
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::AppendEntriesRequest;
 use ottla_log::Store;
 use ottla_proto::ids::{GroupId, NodeId};
 use ottla_proto::limits::{
@@ -28,7 +28,7 @@ use crate::format::wire;
 use crate::group::Group;
 use crate::group::directory::Directory;
 use crate::log::lock;
-use crate::model::types::{self, LogId, TypeConfig};
+use crate::model::types::{self, AppendResult, LogId, TypeConfig};
 use crate::node::{heartbeat, snapshot_receive};
 use crate::transport::peers::Peers;
 use crate::transport::shortage::Shortage;
@@ -329,7 +329,7 @@ async fn single_append(
 
 /// What a leader is told. Entries that were left out because this replica `lacks` one of them are not accepted, though
 /// raft has accepted what is left of the append: what comes before them is here.
-fn result_of(result: StreamAppendResult<TypeConfig>, lacks: Option<u64>) -> append_reply::Result {
+fn result_of(result: AppendResult, lacks: Option<u64>) -> append_reply::Result {
     match (result, lacks) {
         (Ok(_), Some(index)) => append_reply::Result::Lacks(index),
         (result, _) => wire::put_append_result(result),
@@ -399,8 +399,11 @@ async fn vote(
     request: &VoteRequest,
     pre_vote: bool,
 ) -> Result<call_reply::Result, String> {
-    let request = wire::vote_request(request).map_err(|e| e.to_string())?;
-    if !request.leadership_transfer {
+    let is_transfer = request.leadership_transfer;
+    let mut request = wire::vote_request(request).map_err(|e| e.to_string())?;
+    if is_transfer {
+        group.override_lease(&mut request).await;
+    } else {
         // A lease that this replica granted before it started belongs to the holder of its vote, who gives it up by campaigning.
         let holder = group.log.vote().map(|vote| vote.leader_id().voted_for);
         if Instant::now() < group.votes_from && holder != Some(request.vote.leader_id().voted_for) {

@@ -15,8 +15,8 @@ use openraft::errors::{
 };
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, Instant as _};
@@ -32,7 +32,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use crate::format::wire;
 use crate::log::GroupLog;
 use crate::log::storage::SnapshotData;
-use crate::model::types::{Instant, TypeConfig};
+use crate::model::types::{AppendResult, Instant, TypeConfig};
 use crate::replication::catch_up::GroupThrottle;
 use crate::replication::disk_state::Room;
 use crate::replication::lease::Lease;
@@ -42,7 +42,7 @@ use crate::transport::peers::{Peer, Peers};
 use crate::transport::{Channel, node_of};
 
 type Append = AppendEntriesRequest<TypeConfig>;
-type AppendItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendItem = Result<AppendResult, RPCError<TypeConfig>>;
 
 /// Makes the clients of one group on this replica.
 pub(crate) struct Network {
@@ -113,6 +113,15 @@ const SPARED: &str = "replication is paused: the replica is not running, or its 
 const SNAPSHOT_BACKOFF_DOUBLINGS: u32 = 2;
 
 impl Client {
+    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
+        Timeout {
+            action,
+            id: self.from,
+            target: self.to,
+            timeout,
+        }
+    }
+
     /// Asks and waits for the answer, for as long as openraft gives it.
     async fn call(
         &self,
@@ -131,19 +140,8 @@ impl Client {
             let link = self.peer.link(Channel::Control).await;
             link.call(call).await.map_err(unreachable)
         };
-        let reply = match tokio::time::timeout(option.soft_ttl(), asked).await {
-            Ok(reply) => reply?,
-            Err(_) => {
-                let (id, target, timeout) = (self.from, self.to, option.soft_ttl());
-                let late = Timeout {
-                    action,
-                    id,
-                    target,
-                    timeout,
-                };
-                return Err(late.into());
-            }
-        };
+        let reply = tokio::time::timeout(option.soft_ttl(), asked).await;
+        let reply = reply.map_err(|_| self.timed_out(action, option.soft_ttl()))??;
         match reply.result {
             Some(call_reply::Result::Failed(why)) => Err(unreachable(why).into()),
             Some(result) => Ok(result),
@@ -385,7 +383,7 @@ impl<S: Stream<Item = Append> + Send + Unpin> Session<S> {
         if sent.has_entries {
             stages::REPLICATE.record(sent.at.elapsed());
         }
-        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             self.lease.heard(self.to, sent.term, sent.at);
         }
         match result {
@@ -415,14 +413,10 @@ async fn next_of<S: Stream<Item = Append> + Unpin>(input: &mut Option<S>) -> Opt
 impl RaftNetworkV2<TypeConfig> for Client {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        rpc: Append,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> AppendItem {
         let input = futures_util::stream::iter([rpc]);
         match self.stream_append(input, option).await?.next().await {
-            Some(result) => Ok(result?.into()),
+            Some(result) => result,
             None => Err(unreachable("the session ended without a response").into()),
         }
     }
@@ -437,7 +431,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
     {
         Box::pin(async move {
             if self.channel == Channel::Control {
-                let answer = self.heartbeat(input.next().await, &option).await?;
+                // openraft sends no further heartbeat until this one has ended.
+                let answer = self.heartbeat(input.next().await, &option);
+                let answer = tokio::time::timeout(option.hard_ttl(), answer).await;
+                let answer = answer
+                    .map_err(|_| self.timed_out(RPCTypes::AppendEntries, option.hard_ttl()))??;
                 return Ok(futures_util::stream::iter(answer).boxed());
             }
             // To openraft a follower that is spared is one that can't be reached. Waiting for it would keep the log

@@ -29,7 +29,7 @@ async fn upserts_with_optional_fields_or_hot_keys_take_few_statements() {
                 row["n"] = json!(n);
                 for field in ["a", "b", "c"] {
                     if random.one_in(2) {
-                        value[field] = json!(Some(n).filter(|_| !random.one_in(4)));
+                        value[field] = json!((!random.one_in(4)).then_some(n));
                         row[field] = value[field].clone();
                     }
                 }

@@ -25,7 +25,7 @@ pub const COLUMNS: [&str; 8] = [
     "key_encoding",
     "value_encoding",
 ];
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 const HEADER_ROWS_MAX: usize = 50;
 
 pub struct Table {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use ottla_budget::{Lease, STATE};
+use ottla_connect::audit::hex;
 use ottla_model::{Assumption, Input, Library, Settings, Value};
 use ottla_sql::model::{Model, PredictError};
 use ottla_sql::value::{Datum, ObjectWriter, Row, Type};
@@ -116,7 +117,7 @@ pub fn load(
         |settings: &Settings| ottla_model::Model::read_with(library, file, &inputs, settings);
     let model = read(&settings)?;
     // Only after parsing, so that an error never shows the hash of a file that is not a model.
-    let hash = format!("{:x}", Sha256::digest(file));
+    let hash = hex(&Sha256::digest(file));
     if options
         .get("sha256")
         .is_some_and(|given| !given.eq_ignore_ascii_case(&hash))

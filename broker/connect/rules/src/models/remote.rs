@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_client::Backoff;
 use ottla_client::http::Failed;
+use ottla_connect::audit::hex;
 use ottla_connect_sdk::clients::aws;
 use ottla_connect_sdk::clients::http::{Answer, Signer, exchange};
 use ottla_sql::model::{Model, PredictError};
@@ -86,7 +87,7 @@ pub fn load(
         batch_rows: batch_rows.ok_or(format!(
             "'batch-size' must be a number from 1 to {BATCH_ROWS}"
         ))?,
-        hash: format!("{:x}", Sha256::digest(endpoint.url.as_str())),
+        hash: hex(&Sha256::digest(endpoint.url.as_str())),
         caller: Arc::new(Caller {
             client: network::client(access)?,
             endpoint,

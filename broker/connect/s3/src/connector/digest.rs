@@ -1,7 +1,7 @@
 //! SHA-256 for the client of S3. An object's is known before it is put, because the request names it; the client would
 //! compute it again, for the signature and the checksum.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use object_store::client::{
     CryptoProvider, DigestAlgorithm, DigestContext, HmacContext, Signer, SigningAlgorithm,
 };

@@ -89,7 +89,7 @@ impl Attempts {
 
     fn begin(&self) -> bool {
         let count = |n| (n >= 0).then_some(n + 1);
-        self.0.fetch_update(SeqCst, SeqCst, count).is_ok()
+        self.0.try_update(SeqCst, SeqCst, count).is_ok()
     }
 
     fn refused(&self) {

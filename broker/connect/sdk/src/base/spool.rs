@@ -58,7 +58,7 @@ impl Spool {
         let fits = |used: u64| Some(used + bytes).filter(|used| *used <= self.bytes_max);
         let taken = self
             .used
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, fits);
         taken.is_ok()
     }
 

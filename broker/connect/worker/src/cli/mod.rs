@@ -172,7 +172,7 @@ impl Rest {
     /// Runs a command that exits with 1 for every error, which existing scripts rely on.
     fn run_or_fail(&self, command: impl AsyncFnOnce(&RestClient) -> remote::Reply) -> ExitCode {
         self.connection.run(command).unwrap_or_else(|error| {
-            output::report_error(&error, self.json);
+            let _ = output::report_error(&error, self.json);
             ExitCode::FAILURE
         })
     }

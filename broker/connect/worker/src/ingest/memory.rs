@@ -57,7 +57,7 @@ impl Budget {
     fn take(&self, bytes: usize) -> bool {
         let fits = |used: usize| Some(used + bytes).filter(|sum| *sum <= self.limit);
         let order = Ordering::Relaxed;
-        if self.used.fetch_update(order, order, fits).is_err() {
+        if self.used.try_update(order, order, fits).is_err() {
             return false;
         }
         let is_taken = self.whole.as_ref().is_none_or(|whole| whole.take(bytes));

@@ -3,7 +3,7 @@
 //! [Signature Version 4]: https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html
 
 use axum::http::request::Parts;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use ottla_connect::time::{Zone, iso_timestamp, parse_iso};
 use ottla_security::sasl::secrets_equal;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};

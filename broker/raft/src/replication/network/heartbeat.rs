@@ -1,13 +1,13 @@
 //! Accepts a heartbeat's response until the next heartbeat times out.
 //!
-//! openraft waits for only one interval. With a longer round trip, as on an overloaded machine, an idle group would see no
+//! A heartbeat ends after one interval, so that the next is on time. With a longer round trip, as on an overloaded machine, an idle group would see no
 //! response and hold elections, which add to the load.
 
 use futures_util::stream::{Iter, iter};
 use openraft::Instant as _;
 use openraft::errors::RPCError;
 use openraft::network::RPCOption;
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use tokio::time::sleep;
 
 use super::{Append, AppendItem, Client, Sent, Session};
@@ -16,7 +16,7 @@ use crate::model::types::TypeConfig;
 pub(super) type Heartbeat = Session<Iter<std::option::IntoIter<Append>>>;
 
 impl Client {
-    /// openraft cancels this at the hard TTL. It takes a late response for that of the current heartbeat, but the lease
+    /// The caller cancels this at the hard TTL. openraft takes a late response for that of the current heartbeat, but the lease
     /// counts from the request that was answered.
     pub(super) async fn heartbeat(
         &mut self,
@@ -33,7 +33,7 @@ impl Client {
             let grace = sleep(interval / 2);
             let result = previous.next().await?.ok()?;
             grace.await;
-            Some(result).filter(|result| !matches!(result, Err(StreamAppendError::Conflict(_))))
+            Some(result).filter(|result| !matches!(result, Err(AppendError::Conflict { .. })))
         };
         let answer = tokio::select! {
             biased;

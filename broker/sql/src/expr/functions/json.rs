@@ -16,11 +16,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
         Type::Text,
         |c| {
             let mut sorted = BTreeMap::new();
-            for pair in c.values[1..]
-                .chunks_exact(2)
-                .filter(|pair| is_kept(c, &pair[1]))
-            {
-                sorted.insert(name(&pair[0])?, write(&pair[1])?);
+            let (pairs, _) = c.values[1..].as_chunks();
+            for [key, value] in pairs.iter().filter(|[_, value]| is_kept(c, value)) {
+                sorted.insert(name(key)?, write(value)?);
             }
             map(sorted.into_iter().map(Ok))?.cast(Type::Text)
         },

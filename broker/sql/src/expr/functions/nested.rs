@@ -22,8 +22,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     .variadic()
     .accepting_null(),
     function(&["MAP"], &[VALUE, VALUE], Type::Json, |c| {
-        let pairs = c.values.chunks_exact(2);
-        map(pairs.map(|pair| Ok((name(&pair[0])?, raw(&pair[1])))))
+        let pairs = c.values.as_chunks().0.iter();
+        map(pairs.map(|[key, value]| Ok((name(key)?, raw(value)))))
     })
     .variadic()
     .accepting_null(),

@@ -167,7 +167,7 @@ impl Seed {
                     _ => value[name] = field,
                 }
             }
-            let value = Some(value).filter(|_| !(self.upserts && random.one_in(8)));
+            let value = (!(self.upserts && random.one_in(8))).then_some(value);
             let is_dead = !self.apply(id, value.as_ref());
             self.sent.push(Sent { id, value, is_dead });
         }

@@ -12,7 +12,7 @@ use super::names::{self, Binding, fold};
 use super::{Conventions, Each, RECORD_BYTES_MAX, Wanted, too_long};
 use crate::backtest::Stop;
 
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The header is among the first rows, after any title and export details.
 const HEADER_ROWS_MAX: usize = 50;
 

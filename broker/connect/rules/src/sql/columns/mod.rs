@@ -10,6 +10,7 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use ottla_connect::audit::hex;
 use ottla_connect::config::Props;
 use ottla_connect_sdk::base::problems::{COLUMN_COLLAPSED, Problem, Severity, fault_if};
 use ottla_sql::plan::Source;
@@ -95,7 +96,7 @@ impl Columns {
                 let digest = Sha256::digest(format!("{topic} {name}"));
                 watched.push(Watched {
                     position,
-                    id: format!("{digest:x}")[..ID_BYTES].to_owned(),
+                    id: hex(&digest)[..ID_BYTES].to_owned(),
                     name,
                     is_declared: column.ty != Type::Any,
                     whole: Share::default(),

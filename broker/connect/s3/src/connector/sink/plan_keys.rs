@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use ottla_connect::audit::hex;
 use ottla_connect::config::classes::Vendor;
 use ottla_connect::config::{Props, Settings};

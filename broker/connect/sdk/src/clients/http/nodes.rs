@@ -175,7 +175,7 @@ impl Cluster {
                     let longest = READ_LAST.max(self.read_first).as_millis() as u64;
                     let doubled = |ms: u64| Some((ms * 2).min(longest));
                     let order = Ordering::Relaxed;
-                    let _ = self.read_ms.fetch_update(order, order, doubled);
+                    let _ = self.read_ms.try_update(order, order, doubled);
                 }
                 Err(Unanswered {
                     node: node.name.clone(),

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use ottla_connect::audit::hex;
 use sha2::{Digest, Sha256};
 use tempfile::NamedTempFile;
 
@@ -31,9 +32,7 @@ impl Imports {
 
     /// The path of the copy. It depends on the content, so a changed object is a changed value.
     pub fn store(&self, key: &str, content: &[u8]) -> io::Result<String> {
-        let mut path = self
-            .directory
-            .join(format!("{:x}", Sha256::digest(content)));
+        let mut path = self.directory.join(hex(&Sha256::digest(content)));
         let extension = key.rsplit_once('.').map_or("", |(_, extension)| extension);
         if extension.chars().all(|c| c.is_ascii_alphanumeric()) {
             path.set_extension(extension);

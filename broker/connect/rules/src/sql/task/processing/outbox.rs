@@ -203,7 +203,7 @@ impl Outbox {
             }
             self.targets[index] = Target {
                 items: Vec::with_capacity(target.items.len() / 8 * 9),
-                sent: Some(progress).filter(|_| !from.is_empty()),
+                sent: (!from.is_empty()).then_some(progress),
             };
         }
         (self.bytes, self.is_full, self.behind) = (0, false, self.behind.and(Some(0)));
