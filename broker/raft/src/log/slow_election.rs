@@ -75,7 +75,7 @@ impl SlowElection {
             stall_ms = stall_ms.max(**known.get(set.len() / 2)?);
         }
         // The leader syncs and then its followers do, each behind a sync in progress. Without answers meanwhile,
-        // openraft suspends the heartbeats for two election timeouts.
+        // it suspends its heartbeats for two election timeouts.
         let wait_ms = 4 * u64::from(stall_ms.min(DISK_WINDOW_MS)) + 3 * ELECTION_TIMEOUT_MAX_MS;
         (stall_ms >= ELECTION_SLOW_SYNC_MS).then(|| Duration::from_millis(wait_ms))
     }

@@ -475,9 +475,6 @@ impl Groups {
             enable_pre_vote: Some(true),
             // Not before this replica may: `start_holding` says when.
             enable_elect: false,
-            // A leader that is heard, but hears nobody, falls silent, so that its followers look for another one. Now
-            // and then it speaks up: they may have come back, and need it.
-            quorum_loss_probe_interval: Some(2 * ms(self.tuning.election_max)),
             // Its own election at start gives each life of a leader its own leader epoch.
             enable_leader_restore: Some(false),
             // Without this a leader never refills a follower whose log got shorter: a learner that left and came back,

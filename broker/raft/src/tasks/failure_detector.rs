@@ -69,11 +69,12 @@ struct State {
 impl State {
     async fn tick(&mut self, group: &Arc<Group>) {
         let (leads, term) = group.role();
+        self.heartbeats.pause_if_unanswered(group, leads, term);
         let is_idle = self.heartbeats.tick(group, leads).await;
         if leads {
             group.look_at_followers(term);
             if group.leader_epoch().is_none() {
-                // Without a majority, openraft suspends for seconds the heartbeats that would end a pause.
+                // Without a majority, the heartbeats that would end a pause are suspended for seconds.
                 group.room.clear_all_rejections();
             }
             self.notice_loss(group, term);

@@ -1,7 +1,7 @@
-//! Batches the heartbeats of idle groups.
+//! Batches the heartbeats of idle groups, and pauses those of a leader without a majority.
 //!
-//! openraft's timers have a random phase, so every group wakes the process and sends frames of its own. Idle groups turn
-//! them off and share one phase instead: one wake-up, and one frame per peer. Leases and promises are unchanged.
+//! openraft's heartbeat timers have a random phase, so every group wakes the process and sends frames of its own. Idle groups
+//! turn them off and share one phase instead: one wake-up, and one frame per peer. Leases and promises are unchanged.
 
 use std::time::Duration;
 
@@ -24,6 +24,9 @@ pub(crate) struct Heartbeats {
     /// The index of the last entry, and the ticks since it changed.
     last: (Option<u64>, u32),
     is_idle: bool,
+    /// Since when this replica has led without an answer from a majority.
+    unanswered_since: Option<Instant>,
+    is_paused: bool,
 }
 
 impl Heartbeats {
@@ -47,6 +50,23 @@ impl Heartbeats {
         }
         self.set_idle(group, is_idle);
         is_idle
+    }
+
+    /// A leader that is heard but hears nobody must fall silent, so that its followers can elect another. It sends
+    /// heartbeats between the pauses, in case they have returned. openraft's `quorum_loss_probe_interval` would also hold
+    /// back the entries that give it a majority again.
+    pub fn pause_if_unanswered(&mut self, group: &Group, leads: bool, term: u64) {
+        let (lease, timeout) = (&group.lease, group.tuning.election_max);
+        let is_unanswered = leads
+            && !lease.elected_within(term, timeout)
+            && !lease.answered_within(&group.raft, timeout);
+        let since = self.unanswered_since.unwrap_or_else(Instant::now);
+        self.unanswered_since = is_unanswered.then_some(since);
+        let phase = since.elapsed().as_nanos() / (2 * timeout).as_nanos();
+        let is_paused = is_unanswered && phase.is_multiple_of(2);
+        if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
+            group.raft.runtime_config().heartbeat(!is_paused);
+        }
     }
 
     /// Call it with `false` before anything that may delay the next tick.

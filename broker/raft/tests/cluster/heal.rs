@@ -108,6 +108,7 @@ async fn a_member_without_anything_comes_whole_although_the_leader_is_damaged() 
     cluster.run(new, again, &[]).await;
     let group = cluster.group(cluster.leader().await);
     group.add_learner(again, WAIT).await.expect("it comes");
+    reads_well(&cluster, leader, 100).await;
     cluster.agree().await;
     assert_eq!(values(&read(&cluster.group(new), 1, 0)).len(), 300);
 }
