@@ -39,12 +39,12 @@ pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("OTTLA_BIN") {
         return PathBuf::from(path);
     }
-    // target/release/deps/<test> -> target/release/ottla
+    // target/release/build/<package>/<hash>/out/<test> -> target/release/ottla
     let here = std::env::current_exe().expect("a running test has a path");
     let release = here
-        .parent()
-        .and_then(Path::parent)
-        .expect("cargo puts tests into target/<profile>/deps");
+        .ancestors()
+        .nth(5)
+        .expect("cargo puts tests into target/<profile>/build");
     let path = release.join("ottla");
     assert!(
         path.exists(),

@@ -164,7 +164,7 @@ fn compile(jars: &str) -> Result<PathBuf> {
 
 fn javac(jars: &str, source: &Path) -> Result<()> {
     let output = Command::new("javac")
-        .args(["--release", "17", "-proc:none", "-cp", jars])
+        .args(["--release", "25", "-proc:none", "-cp", jars])
         .arg(source)
         .output()
         .map_err(|cause| LoadError::system("cannot start javac (install a JDK)", cause))?;
