@@ -118,9 +118,12 @@ impl Group {
         heard_at.filter(|_| follows).map(|at| (vote, at))
     }
 
-    /// openraft takes no leader's campaign for another term, nor lets it go on in this one. So it steps down first, by a vote
-    /// in the next term for somebody who has not asked.
+    /// openraft ignores a leader's request to campaign, and does so by itself only after a transfer that it knows of. So the
+    /// leader steps down first, by a vote in the next term for somebody who has not asked.
     pub(crate) async fn stand_again(&self, term: u64) {
+        if !self.is_in_term(term).await {
+            return;
+        }
         let (voters, _) = self.members();
         let Some(other) = voters.into_iter().find(|voter| *voter != self.replica) else {
             return;

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use ottla_log::{BatchRead, IndexRow, StoreError, Trouble};
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
@@ -130,8 +131,8 @@ impl Group {
     /// a majority has answered it within the lease. A reader that must not see an old leader's answer
     /// asks once more after it has read: a process that was paused in between finds its lease over.
     ///
-    /// openraft ends a group's instance when its storage fails, and leaves what it published of the
-    /// server's state: a replica alone in its group goes on to serve reads of what is committed, as
+    /// openraft shuts a group's instance down when its storage fails, and leaves the leader and the vote that it
+    /// published: a replica alone in its group goes on to serve reads of what is committed, as
     /// nobody else can have been elected. With others its lease is not renewed any more.
     pub fn leader_epoch(&self) -> Option<i32> {
         if self.peers.disk.is_offline() || self.is_split.load(Ordering::Acquire) {
@@ -141,7 +142,9 @@ impl Group {
         let alone = {
             let metrics = self.raft.server_metrics();
             let seen = metrics.borrow_watched();
-            if !seen.state.is_leader() || seen.vote.leader_id().term != term {
+            let has_led =
+                seen.state == ServerState::Shutdown && seen.current_leader == Some(self.replica);
+            if !(seen.state.is_leader() || has_led) || seen.vote.leader_id().term != term {
                 return None;
             }
             let voters = seen.membership_config.membership().get_joint_config();
@@ -366,10 +369,7 @@ impl Group {
         if !has_failed && self.peers.disk.state() == DiskState::Healthy {
             self.checkpoint().await;
         }
-        // If the first wait for its core task is cancelled, openraft panics in every later call.
-        let raft = self.raft.clone();
-        let stopped = tokio::spawn(async move { raft.shutdown().await }).await;
-        if let Err(error) = stopped.flatten() {
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::error!(%error, group = %self.id, "a Raft group did not stop cleanly");
         }
     }

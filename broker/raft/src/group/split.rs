@@ -50,7 +50,7 @@ impl Group {
     }
 
     /// Asks Raft itself. Its metrics lag while it syncs a vote, and a second election would cancel the first.
-    async fn is_in_term(&self, term: u64) -> bool {
+    pub(super) async fn is_in_term(&self, term: u64) -> bool {
         let current = |state: &RaftState| state.vote_ref().leader_id().term;
         self.raft.with_raft_state(current).await.ok() == Some(term)
     }

@@ -1,6 +1,6 @@
 //! Answers a leader's heartbeat without waiting for the disk.
 //!
-//! openraft answers only after all earlier entries are synced. If most disks were slow, leases would lapse and followers
+//! openraft answers only after the entry that the heartbeat names is synced. If most disks were slow, leases would lapse and followers
 //! would keep deposing their leaders.
 
 use std::pin::pin;

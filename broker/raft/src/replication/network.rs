@@ -246,6 +246,8 @@ impl<S: Stream<Item = Append> + Send + Unpin> Session<S> {
                 return None;
             }
             let room = self.sent.len() < PEER_SESSION_APPENDS;
+            // The input may be reading the log. If it is not polled again, it blocks openraft's next purge.
+            let has_spare_room = self.sent.len() + 1 < PEER_SESSION_APPENDS;
             let bytes = self.waiting.as_ref().map(|(_, bytes)| *bytes as u32);
             let permits = self.peer.permits.clone();
             let step = tokio::select! {
@@ -257,7 +259,7 @@ impl<S: Stream<Item = Append> + Send + Unpin> Session<S> {
                 request = next_of(&mut self.input), if bytes.is_none() && room && self.input.is_some() => {
                     Step::Input(request)
                 }
-                () = until(&self.held), if bytes.is_none() && room => Step::Release,
+                () = until(&self.held), if bytes.is_none() && has_spare_room => Step::Release,
             };
             match step {
                 Step::Reply(reply) => {

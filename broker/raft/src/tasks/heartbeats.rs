@@ -44,7 +44,7 @@ impl Heartbeats {
             false => lock(&group.heartbeat_at).is_some_and(is_recent),
         };
         let is_idle = ticks >= IDLE_TICKS && is_in_contact;
-        // openraft's timer takes up to a period to resume.
+        // Also in the tick that turns openraft's timer on again.
         if leads && (is_idle || self.is_idle) {
             let _ = group.raft.trigger().heartbeat().await;
         }
