@@ -10,10 +10,10 @@ use bytes::Bytes;
 use ottla_connect::data::{RawHeader, RawRecord, TimestampType};
 use ottla_connect::sink::TopicPartition;
 use rdkafka::TopicPartitionList;
-use rdkafka::bindings as sys;
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::message::{BorrowedMessage, Message, Timestamp};
 use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR;
+use rdkafka_sys::bindings as sys;
 
 /// The expiry that librdkafka is told, in the year 2255. It only schedules refresh events, which are not used.
 const TOKEN_EXPIRY_MS: i64 = 9_000_000_000_000;

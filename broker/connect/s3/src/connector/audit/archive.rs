@@ -111,7 +111,7 @@ impl Archive {
                 Err(object_store::Error::PermissionDenied { .. }) => return Ok(Lookup::Denied),
                 Err(error) => error,
             };
-            // The library reports the status of a failed listing only as text.
+            // The library reports the status of some failures only as text.
             match trace(&error) {
                 text if text.contains("403 Forbidden") => return Ok(Lookup::Denied),
                 text if text.contains("404 Not Found") => return Ok(Lookup::Missing),
