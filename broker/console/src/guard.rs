@@ -108,9 +108,9 @@ mod tests {
     fn passes(host: &str, origin: Option<&str>) -> bool {
         let settings = Settings::new(&options("", "")).unwrap();
         let mut headers = HeaderMap::new();
-        headers.insert("host", host.parse().unwrap());
+        headers.insert("host", host.as_bytes().try_into().unwrap());
         if let Some(origin) = origin {
-            headers.insert("origin", origin.parse().unwrap());
+            headers.insert("origin", origin.as_bytes().try_into().unwrap());
         }
         check(&settings, &Method::GET, "/api/topics", &headers).is_ok()
     }

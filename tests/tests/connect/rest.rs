@@ -110,6 +110,9 @@ async fn connectors_are_made_changed_paused_and_removed() {
         let (status, gone) = call(&worker, "GET", "/connectors/a%20b", &none);
         assert_eq!((status, &gone["message"]), (404, &json!("Connector a b not found")));
         assert_eq!(call(&worker, "GET", "/nothing", &none).0, 404);
+        let (status, made) = call(&worker, "POST", "/connectors", &json!({"name": "Zürich", "config": config}));
+        assert_eq!((status, &made["name"]), (201, &json!("Zürich")), "{made}");
+        wait_for(&worker, "Z%C3%BCrich", "RUNNING", &["RUNNING"]);
         assert_eq!(worker.stop(), 0, "{}", worker.log());
     })
     .await;

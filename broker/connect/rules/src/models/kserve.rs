@@ -51,7 +51,7 @@ pub fn load(options: &Options, access: &Access) -> Result<Arc<dyn Model>, String
     path.push("infer");
     let (model, mut headers) = (&options.declaration.name, typed("application/json"));
     if let Some(secret) = secret(access.props, model, AUTHORIZATION) {
-        let mut value = HeaderValue::from_str(secret)
+        let mut value = HeaderValue::from_bytes(secret.as_bytes())
             .map_err(|_| format!("{PREFIX}{model}.{AUTHORIZATION} is not a valid header value"))?;
         value.set_sensitive(true);
         headers.insert(header::AUTHORIZATION, value);

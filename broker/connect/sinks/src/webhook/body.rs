@@ -101,7 +101,7 @@ impl Form {
         let mut headers = HeaderMap::new();
         let mut header = |name: &'static str, value: &str| {
             // Names of topics may have what a header may not; the body has them too.
-            if let Ok(value) = HeaderValue::from_str(value) {
+            if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
                 headers.insert(HeaderName::from_static(name), value);
             }
         };

@@ -50,7 +50,7 @@ fn header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     let known = HeaderName::from_bytes(name.as_bytes());
     let known = known.map_err(|_| format!("{name} is not a valid header name"))?;
     // The value may be a secret.
-    let mut value = HeaderValue::from_str(value.trim())
+    let mut value = HeaderValue::from_bytes(value.trim().as_bytes())
         .map_err(|_| format!("the value of {name} is not a valid header value"))?;
     value.set_sensitive(true);
     Ok((known, value))
@@ -85,7 +85,7 @@ fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Deliver
     let is_static = settings.required_text("http.authorization.type") == "static";
     let mut authorization = match (is_static, given) {
         (true, Some(value)) => {
-            let value = HeaderValue::from_str(value.reveal());
+            let value = HeaderValue::from_bytes(value.reveal().as_bytes());
             let mut value = value
                 .map_err(|_| wrong(&"http.headers.authorization is not a valid header value"))?;
             value.set_sensitive(true);
@@ -126,7 +126,7 @@ fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Deliver
     }
     let mut headers = HeaderMap::new();
     let content_type = match settings.text("http.headers.content.type") {
-        Some(given) => HeaderValue::from_str(given)
+        Some(given) => HeaderValue::from_bytes(given.as_bytes())
             .map_err(|_| wrong(&"http.headers.content.type is not a valid header value"))?,
         None => form.content_type(),
     };
@@ -227,4 +227,14 @@ pub(crate) fn build(
     let streak_max = settings.long("ottla.max.consecutive.rejections") as usize;
     let sink = RequestSink::new(delivery, limits, records_max, streak_max, around);
     Ok(Box::new(sink))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_header_value_is_sent_as_utf_8() {
+        let (_, value) = super::header("X-Site: Zürich").unwrap();
+        assert_eq!(value.as_bytes(), "Zürich".as_bytes());
+        assert!(super::header("X-Site: a\nb").is_err());
+    }
 }

@@ -48,7 +48,7 @@ pub fn authorization(settings: &Settings) -> Result<HeaderValue, ConnectError> {
             "ottla.body.format=splunk needs {TOKEN}"
         )));
     }
-    let mut value = HeaderValue::from_str(&format!("Splunk {token}"))
+    let mut value = HeaderValue::from_bytes(format!("Splunk {token}").as_bytes())
         .map_err(|_| ConnectError::config(format!("{TOKEN} is not a valid header value")))?;
     value.set_sensitive(true);
     Ok(value)

@@ -56,7 +56,7 @@ pub async fn to_whom_it_concerns(Held(api): Held<Api>, request: Request, next: N
             let why =
                 format!("A login by certificate cannot be forwarded. Send this request to {url}");
             (
-                [(header::LOCATION, target)],
+                [(header::LOCATION, target.into_bytes())],
                 RestError::new(StatusCode::TEMPORARY_REDIRECT, why),
             )
                 .into_response()

@@ -309,7 +309,8 @@ async fn create(
         let config = caller.admit(&api, &name, api.unmasked(&name, file.config)?)?;
         api.herder.put(&name, config, state, false)?;
         let info = api.shown(&name)?;
-        let place = [(header::LOCATION, format!("/connectors/{name}"))];
+        // As bytes, because a header from a string must be ASCII.
+        let place = [(header::LOCATION, format!("/connectors/{name}").into_bytes())];
         Ok((StatusCode::CREATED, place, Json(info_json(&info))).into_response())
     })
     .await

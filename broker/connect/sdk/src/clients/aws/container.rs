@@ -42,7 +42,7 @@ impl Authorization {
                 read_text(path).map_err(|e| format!("{}: {e}", path.display()))?
             }
         };
-        HeaderValue::from_str(token.trim())
+        HeaderValue::from_bytes(token.trim().as_bytes())
             .map_err(|_| "the authorization token contains a control character".into())
     }
 }

@@ -186,9 +186,12 @@ fn checked(id: &str, secret: &str, token: Option<&str>) -> Result<AwsCredential,
     if id
         .chars()
         .chain(token.unwrap_or_default().chars())
-        .any(char::is_control)
+        .any(|c| c.is_control() || !c.is_ascii())
     {
-        return Err("the AWS access key ID or session token contains a control character".into());
+        return Err(
+            "the AWS access key ID or session token contains a control character or is not ASCII"
+                .into(),
+        );
     }
     Ok(AwsCredential {
         key_id: id.to_owned(),

@@ -34,7 +34,7 @@ struct Issuer {
 }
 
 fn header_value(key: &str, text: &str) -> Result<HeaderValue, ConnectError> {
-    let value = HeaderValue::from_str(text.trim());
+    let value = HeaderValue::from_bytes(text.trim().as_bytes());
     let mut value =
         value.map_err(|_| ConnectError::config(format!("{key} contains a control character")))?;
     value.set_sensitive(true);
