@@ -1,5 +1,6 @@
 //! Cluster links between two Ottla clusters. tests/deploy has those from Apache Kafka.
 
+mod chaos;
 mod copying;
 mod offsets;
 mod security;

@@ -60,8 +60,14 @@ async fn a_link_needs_rights_hides_its_secrets_and_copies_only_the_rights_on_its
     assert!(target.run("quota list").ok().contains("777000"));
 
     source.run("acl delete --principal alice --yes").ok();
-    target.run("link promote l --dry-run").ok();
+    let shown = target.run("link promote l --dry-run").ok();
+    assert!(shown.contains("topic __consumer_offsets"), "{shown}");
     alice.run("topic consume shop.orders").fails(6, "ACL");
+    source
+        .run("acl create --principal carol --topic __consumer_offsets --operation describe")
+        .ok();
+    let shown = target.run("link promote l --dry-run").ok();
+    assert!(!shown.contains("topic __consumer_offsets"), "{shown}");
 
     let events = wait_for("the audit log", async || {
         let events = audit::read(new.address, audit::TOPIC, audit::CHANGES).await?;

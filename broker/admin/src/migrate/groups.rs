@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{StreamExt, stream};
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
-    DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
+    DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest, ListOffsetsRequest,
+    OffsetFetchRequest,
 };
 use ottla_proto::limits::MIGRATE_PARALLEL_READS;
 
@@ -14,6 +16,7 @@ use super::cluster::{Cluster, Failure, Partition, text};
 use super::topics::{Listing, PROBE};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
+const LATEST: i64 = -1;
 
 pub struct Group {
     /// In lower case: classic, consumer, share or streams.
@@ -28,27 +31,49 @@ pub struct Groups {
     pub may_hide: bool,
 }
 
+/// The indexes and leader epochs of the offsets topic's partitions, by their leader's address. Each leader confirms
+/// them, because Metadata can still name one that has stepped down.
+async fn coordinators(cluster: &Cluster) -> Result<BTreeMap<String, BTreeMap<i32, i32>>, Failure> {
+    let described = cluster.metadata(Some(&[OFFSETS_TOPIC])).await?;
+    let mut by_leader: BTreeMap<String, BTreeMap<i32, i32>> = BTreeMap::new();
+    for each in described.topics.iter().flat_map(|topic| &topic.partitions) {
+        let leader = cluster.leader(&(OFFSETS_TOPIC.into(), each.partition_index))?;
+        let epochs = by_leader.entry(leader).or_default();
+        epochs.insert(each.partition_index, each.leader_epoch);
+    }
+    for (leader, epochs) in &by_leader {
+        let asked = epochs.iter().map(|(index, epoch)| {
+            ListOffsetsPartition::default()
+                .with_partition_index(*index)
+                .with_current_leader_epoch(*epoch)
+                .with_timestamp(LATEST)
+        });
+        let topic = ListOffsetsTopic::default()
+            .with_name(text(OFFSETS_TOPIC).into())
+            .with_partitions(asked.collect());
+        let request = ListOffsetsRequest::default()
+            .with_replica_id((-1).into())
+            .with_topics(vec![topic]);
+        let response = cluster.router.call(leader, 5..=5, &request).await?;
+        let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
+        answers.try_for_each(|each| Failure::check(each.error_code))?;
+    }
+    Ok(by_leader)
+}
+
 pub async fn list(cluster: &Cluster, listing: &Listing) -> Result<Groups, Failure> {
-    let offsets_topic = listing.topics.get(OFFSETS_TOPIC);
-    let coordinators = || -> Result<Vec<String>, Failure> {
-        let indexes = 0..offsets_topic.map_or(0, |topic| topic.partitions);
-        indexes
-            .map(|index| cluster.leader(&(OFFSETS_TOPIC.into(), index)))
-            .collect()
-    };
     // No broker lists a group whose coordinator is missing, or moves between two brokers' responses.
     let request = ListGroupsRequest::default();
     let attempt = || async {
-        let before = coordinators()?;
+        let before = coordinators(cluster).await?;
         let responses = cluster.ask_all(4..=5, &request, |r| r.error_code).await?;
-        cluster.metadata(Some(&[OFFSETS_TOPIC])).await?;
-        match coordinators()? == before {
+        match coordinators(cluster).await? == before {
             true => Ok(responses),
             false => Err(Failure::Transient("the coordinators keep moving".into())),
         }
     };
     let mut all = BTreeMap::new();
-    for (broker, response) in cluster.retry(Some(&[OFFSETS_TOPIC]), attempt).await? {
+    for (broker, response) in cluster.retry(Some(&[]), attempt).await? {
         for listed in response.groups {
             let group = Group {
                 kind: match listed.group_type.as_str() {

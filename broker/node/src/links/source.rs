@@ -20,6 +20,7 @@ use ottla_wire::origin::ORIGIN_TAG;
 
 use super::Links;
 use super::selection::Selection;
+use crate::coordinator::OFFSETS_TOPIC;
 
 pub(super) const TIMEOUT: Duration = Duration::from_millis(LINK_REQUEST_MS);
 pub(super) const LATEST: i64 = -1;
@@ -194,8 +195,31 @@ impl Source {
         response.map_err(|error| error.to_string())
     }
 
-    /// These topics, or all. Fails if the addresses now lead to another cluster.
+    /// These topics, or all, without the internal ones.
     pub async fn list(&self, topics: Option<&[&str]>) -> Result<Listing, String> {
+        let mut listing = self.describe(topics).await?;
+        listing.topics.retain(|_, topic| !topic.is_internal);
+        Ok(listing)
+    }
+
+    /// The leader epoch of each partition of the offsets topic, or `None` if the link's user may not describe it. Each
+    /// leader confirms its own, because Metadata can still name one that has stepped down.
+    pub async fn coordinator_epochs(&self) -> Result<Option<BTreeMap<i32, i32>>, String> {
+        let listing = self.describe(Some(&[OFFSETS_TOPIC])).await?;
+        let denied = ResponseError::TopicAuthorizationFailed.code();
+        if listing.topics.values().any(|t| t.error_code == denied) {
+            return Ok(None);
+        }
+        for ((topic, index), end) in self.ends(&listing, false).await {
+            end.map_err(|why| format!("the coordinator of {topic}-{index} is unavailable: {why}"))?;
+        }
+        let partitions = listing.topics.values().flat_map(|t| &t.partitions);
+        let epochs = partitions.map(|each| (each.partition_index, each.leader_epoch));
+        Ok(Some(epochs.collect()))
+    }
+
+    /// Fails if the addresses now lead to another cluster.
+    async fn describe(&self, topics: Option<&[&str]>) -> Result<Listing, String> {
         let request =
             metadata_request(topics).with_unknown_tagged_field(ORIGIN_TAG, Default::default());
         let listed = self.router.metadata(7..=12, &request).await;
@@ -215,7 +239,7 @@ impl Source {
                 self.cluster_id
             ));
         }
-        let named = response.topics.into_iter().filter(|t| !t.is_internal);
+        let named = response.topics.into_iter();
         let named = named.filter_map(|topic| Some((topic.name.as_ref()?.to_string(), topic)));
         Ok(Listing {
             cluster_id,

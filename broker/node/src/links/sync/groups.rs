@@ -124,7 +124,7 @@ impl Links {
         let is_full = !matches!(pass, Pass::Regular) || seen.rounds.is_multiple_of(FULL_ROUNDS);
         let snapshot = if !matches!(pass, Pass::Regular) {
             (seen.pending.snapshot).take_if(|_| topics.keys().any(|topic| pass.stores(topic)));
-            Some(self.read_snapshot(source, is_final, None).await?)
+            Some(self.read_all_groups(source, is_final, found).await?)
         } else if seen.pending.snapshot.is_some() {
             self.release_snapshot((link, source), &mut seen.pending)
                 .await?

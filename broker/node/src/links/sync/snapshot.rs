@@ -12,8 +12,10 @@ use ottla_proto::links::{LinkStatus, MirrorState, Note};
 use ottla_proto::metadata::Image;
 use tokio::time::Instant;
 
+use super::Findings;
 use super::groups::{SourceGroup, read};
 use super::topics::unmirrored;
+use crate::coordinator::OFFSETS_TOPIC;
 use crate::links::source::{Listing, Name, Source};
 use crate::links::status::IDLE_MS;
 use crate::links::{Links, lock};
@@ -24,7 +26,7 @@ const MARKER_MS: i64 = 1_000;
 const WAIT_MS: i64 = 300_000;
 
 pub(super) struct Snapshot {
-    /// Of each broker of the source.
+    /// Of each broker of the source. An error means that groups may be missing.
     pub groups: Vec<Result<Vec<SourceGroup>, String>>,
     pub began_ms: i64,
     ended: Instant,
@@ -136,6 +138,31 @@ impl Pending {
 }
 
 impl Links {
+    /// For a pass that is not repeated. No broker lists a group whose coordinator is missing, or moves between two
+    /// brokers' responses, so the snapshot has an error unless the coordinators are the same before and after.
+    pub(super) async fn read_all_groups(
+        &self,
+        source: &Source,
+        requires_stable: bool,
+        found: &mut Findings,
+    ) -> Result<Snapshot, String> {
+        let before = source.coordinator_epochs().await;
+        let mut snapshot = self.read_snapshot(source, requires_stable, None).await?;
+        match (before, source.coordinator_epochs().await) {
+            (Err(why), _) | (_, Err(why)) => snapshot.groups.push(Err(why)),
+            (before, after) if before != after => {
+                let why = "a coordinator of the source moved while they were read";
+                snapshot.groups.push(Err(why.into()));
+            }
+            (Ok(None), _) => found.notes.push(Note::new(format!(
+                "The link's user lacks Describe on the source's topic {OFFSETS_TOPIC}, so it cannot detect a group \
+                 whose coordinator is unavailable there. Such a group keeps its earlier offsets here."
+            ))),
+            _ => {}
+        }
+        Ok(snapshot)
+    }
+
     /// Without `pending`, it always lists the topics.
     pub(super) async fn read_snapshot(
         &self,
