@@ -138,7 +138,7 @@ def test_a_stopped_cluster_starts_without_a_lost_broker_only_as_a_repair(release
         refusal(release, pod, "The volumes hold the data of 4 brokers, but replicas is 3")
 
     release.begin(security | {"replicas": 3, "repair": True})
-    release.node.kubectl("delete", "pod", *pods, "--timeout=2m")
+    release.delete_pods(*pods)
     release.wait()
     assert release.records("greetings") == ["hello"]
 

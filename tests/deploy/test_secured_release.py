@@ -77,13 +77,13 @@ def test_a_reinstall_with_kubectl_does_not_open_a_secured_volume(release, nodes,
         refusal(release, pod, "belongs to a secured release")
 
     release.apply(plaintext | {"security": {"enabled": True} | OWN_SECRETS})
-    release.node.kubectl("delete", "pod", *pods, "--ignore-not-found", "--timeout=2m")
+    release.delete_pods(*pods)
     release.wait()
     assert release.records("salaries") == ["100"]
 
     release.apply(plaintext)
     refusal(release, max(pods), "belongs to a secured release")
-    release.node.kubectl("delete", "pod", *pods, "--ignore-not-found", "--timeout=2m")
+    release.delete_pods(*pods)
     for pod in pods:
         (command,) = re.findall("kubectl exec .*", refusal(release, pod, "belongs to a secured release"))
         release.follow(command)

@@ -83,6 +83,12 @@ class Release:
         """The uids by name."""
         return {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in self._pods()}
 
+    def delete_pods(self, *names: str) -> None:
+        """kubectl's own wait can miss the deletion, and then waits for the replacement, which has the same name."""
+        uids = {uid for name, uid in self.pods().items() if name in names}
+        self.node.kubectl("delete", "pod", *names, "--ignore-not-found", "--wait=false")
+        wait_for("the pods' deletion", lambda: uids.isdisjoint(self.pods().values()), 120)
+
     def _statuses(self, key: str = "containerStatuses") -> dict[str, Values]:
         return {pod["metadata"]["name"]: pod["status"][key][0] for pod in self._pods() if key in pod["status"]}
 
