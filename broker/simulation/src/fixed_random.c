@@ -4,11 +4,15 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
+#include <sys/time.h>
 #include <sys/types.h>
-#include <unistd.h>
 
-/* A simulation takes a second. One whose clock runs on for ever is ended, so that its seed is told. */
-__attribute__((constructor)) static void end_in_time(void) { alarm(300); }
+/* Ends a simulation whose clock runs forever, so that its seed is reported. The limit is on CPU time, which does not
+ * depend on the machine's load. */
+__attribute__((constructor)) static void end_in_time(void)
+{
+    setitimer(ITIMER_PROF, &(struct itimerval){.it_value.tv_sec = 300}, NULL);
+}
 
 static uint64_t state = 42;
 
