@@ -18,6 +18,8 @@ pub struct Stored {
     ends: HashMap<PartitionId, (GroupId, PartitionEnd)>,
     /// Partitions that were compacted on this replica.
     compacted: HashSet<PartitionId>,
+    /// The members of all groups, at their checkpoints and at the ends of their logs.
+    replicas: BTreeSet<u64>,
     /// False where rows could not be read at all.
     is_certain: bool,
 }
@@ -74,10 +76,15 @@ impl Stored {
             groups: BTreeMap::new(),
             ends: HashMap::new(),
             compacted,
+            replicas: BTreeSet::new(),
             is_certain,
         };
         for (id, check) in checks {
-            stored.take(id, check.finish(), report);
+            let (latest, end) = (check.members(), check.finish());
+            let replicas = &mut stored.replicas;
+            replicas.extend(latest.voter_sets.iter().flatten());
+            replicas.extend(latest.learners.iter().chain(&end.members));
+            stored.take(id, end, report);
         }
         report.groups = stored.groups.len() as u64;
         stored
@@ -149,8 +156,10 @@ impl Stored {
             report.find(Finding::new(Check::Identity, detail).file("meta.properties"));
         }
         let replica = identity.replica_id();
+        // A single group need not list this replica: it may be joining or leaving, or have joined after the checkpoint.
+        let is_foreign = !self.replicas.contains(&replica);
         for (id, group) in &self.groups {
-            if !group.members.is_empty() && !group.members.contains(&replica) {
+            if is_foreign && !group.members.is_empty() {
                 let members = &group.members;
                 let detail = format!(
                     "group {id} has replicas {members:?}, but this directory belongs to replica {replica}"

@@ -535,6 +535,21 @@ async fn gaps_in_a_group_s_log_are_found() {
     );
 }
 
+/// A replica that joins a group receives memberships from before it was added.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_whose_checkpoint_lacks_this_replica_is_no_damage() {
+    let world = World::new().await;
+    let memory = MemoryShares::of(256 << 20);
+    let groups = Groups::new(world.store.clone(), Arc::new(|| 5000), &memory);
+    let group = groups.start_alone(GroupId(2), 2 << 32).await.unwrap();
+    let wait = std::time::Duration::from_secs(30);
+    group.wait_for_leadership(wait).await.expect("a leader");
+    group.checkpoint().await;
+    drop((group, groups));
+    world.state(StateKey::group(Tag::Checkpoint, GroupId(2)));
+    assert_eq!(world.assert_whole().groups, 3);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn metadata_that_does_not_fit_is_found() {
     let world = World::new().await;
