@@ -63,10 +63,27 @@ async fn a_link_needs_rights_hides_its_secrets_and_copies_only_the_rights_on_its
     let shown = target.run("link promote l --dry-run").ok();
     assert!(shown.contains("topic __consumer_offsets"), "{shown}");
     alice.run("topic consume shop.orders").fails(6, "ACL");
+    let verifier = Site {
+        options: format!(
+            "--source {} --source-config {} --target {} --target-config {}",
+            old.address,
+            there.java_properties("carol"),
+            new.address,
+            here.java_properties(ADMIN)
+        ),
+        ..target.clone()
+    };
+    let verify = || verifier.run("migrate verify --topics shop.orders").ok();
+    let shown = verify();
+    assert!(
+        shown.contains("source's topic __consumer_offsets"),
+        "{shown}"
+    );
     source
         .run("acl create --principal carol --topic __consumer_offsets --operation describe")
         .ok();
     let shown = target.run("link promote l --dry-run").ok();
+    let shown = shown + &verify();
     assert!(!shown.contains("topic __consumer_offsets"), "{shown}");
 
     let events = wait_for("the audit log", async || {

@@ -5,18 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{StreamExt, stream};
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
-    DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest, ListOffsetsRequest,
-    OffsetFetchRequest,
+    DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
 };
 use ottla_proto::limits::MIGRATE_PARALLEL_READS;
 
 use super::cluster::{Cluster, Failure, Partition, text};
-use super::topics::{Listing, PROBE};
+use super::topics::{Listing, Mark, PROBE, list_offsets};
 
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
-const LATEST: i64 = -1;
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 pub struct Group {
     /// In lower case: classic, consumer, share or streams.
@@ -29,36 +26,35 @@ pub struct Groups {
     pub all: BTreeMap<String, Group>,
     /// Kafka leaves groups that a client may not describe out of the list, without an error.
     pub may_hide: bool,
+    /// False if the user may not describe the offsets topic: the groups of an unavailable coordinator may be missing.
+    pub has_checked_coordinators: bool,
 }
 
-/// The indexes and leader epochs of the offsets topic's partitions, by their leader's address. Each leader confirms
-/// them, because Metadata can still name one that has stepped down.
-async fn coordinators(cluster: &Cluster) -> Result<BTreeMap<String, BTreeMap<i32, i32>>, Failure> {
+/// The leader epochs of the offsets topic's partitions, by their leader's address.
+type Coordinators = BTreeMap<String, BTreeMap<Partition, i32>>;
+
+/// `None` if the user may not describe the offsets topic. Each leader confirms its epochs, because Metadata can still
+/// name one that has stepped down.
+async fn coordinators(cluster: &Cluster) -> Result<Option<Coordinators>, Failure> {
     let described = cluster.metadata(Some(&[OFFSETS_TOPIC])).await?;
-    let mut by_leader: BTreeMap<String, BTreeMap<i32, i32>> = BTreeMap::new();
-    for each in described.topics.iter().flat_map(|topic| &topic.partitions) {
-        let leader = cluster.leader(&(OFFSETS_TOPIC.into(), each.partition_index))?;
-        let epochs = by_leader.entry(leader).or_default();
-        epochs.insert(each.partition_index, each.leader_epoch);
+    let mut by_leader = Coordinators::new();
+    for topic in &described.topics {
+        if let Err(Failure::Denied(_)) = Failure::check(topic.error_code) {
+            return Ok(None);
+        }
+        for each in &topic.partitions {
+            let partition = (OFFSETS_TOPIC.into(), each.partition_index);
+            let epochs = by_leader.entry(cluster.leader(&partition)?).or_default();
+            epochs.insert(partition, each.leader_epoch);
+        }
     }
     for (leader, epochs) in &by_leader {
-        let asked = epochs.iter().map(|(index, epoch)| {
-            ListOffsetsPartition::default()
-                .with_partition_index(*index)
-                .with_current_leader_epoch(*epoch)
-                .with_timestamp(LATEST)
-        });
-        let topic = ListOffsetsTopic::default()
-            .with_name(text(OFFSETS_TOPIC).into())
-            .with_partitions(asked.collect());
-        let request = ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
-            .with_topics(vec![topic]);
-        let response = cluster.router.call(leader, 5..=5, &request).await?;
-        let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-        answers.try_for_each(|each| Failure::check(each.error_code))?;
+        let partitions = Vec::from_iter(epochs.keys().cloned());
+        let epoch = |partition: &Partition| epochs[partition];
+        let ends = list_offsets(cluster, leader, &partitions, epoch, Mark::HighWatermark).await?;
+        ends.into_values().try_for_each(|end| end.map(drop))?;
     }
-    Ok(by_leader)
+    Ok(Some(by_leader))
 }
 
 pub async fn list(cluster: &Cluster, listing: &Listing) -> Result<Groups, Failure> {
@@ -68,12 +64,13 @@ pub async fn list(cluster: &Cluster, listing: &Listing) -> Result<Groups, Failur
         let before = coordinators(cluster).await?;
         let responses = cluster.ask_all(4..=5, &request, |r| r.error_code).await?;
         match coordinators(cluster).await? == before {
-            true => Ok(responses),
+            true => Ok((responses, before.is_some())),
             false => Err(Failure::Transient("the coordinators keep moving".into())),
         }
     };
+    let (responses, has_checked_coordinators) = cluster.retry(Some(&[]), attempt).await?;
     let mut all = BTreeMap::new();
-    for (broker, response) in cluster.retry(Some(&[]), attempt).await? {
+    for (broker, response) in responses {
         for listed in response.groups {
             let group = Group {
                 kind: match listed.group_type.as_str() {
@@ -94,7 +91,11 @@ pub async fn list(cluster: &Cluster, listing: &Listing) -> Result<Groups, Failur
         let mut results = probed.iter().map(|group| Failure::check(group.error_code));
         may_hide = results.any(|result| matches!(result, Err(Failure::Denied(_))));
     }
-    Ok(Groups { all, may_hide })
+    Ok(Groups {
+        all,
+        may_hide,
+        has_checked_coordinators,
+    })
 }
 
 pub type Committed = BTreeMap<Partition, i64>;

@@ -177,6 +177,8 @@ pub async fn broker_settings(
     cluster.retry(Some(&[]), attempt).await
 }
 
+const ANY_EPOCH: i32 = -1;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
     LogStart,
@@ -203,7 +205,7 @@ pub async fn offsets(cluster: &Cluster, partitions: &[Partition], mark: Mark) ->
             }
         }
         for (leader, partitions) in by_leader {
-            let answered = list_offsets(cluster, &leader, &partitions, mark).await;
+            let answered = list_offsets(cluster, &leader, &partitions, |_| ANY_EPOCH, mark).await;
             for partition in partitions {
                 let result = match &answered {
                     Ok(offsets) => offsets
@@ -223,11 +225,12 @@ pub async fn offsets(cluster: &Cluster, partitions: &[Partition], mark: Mark) ->
     found.into_inner().expect("no holder panics")
 }
 
-/// `partitions` is sorted.
-async fn list_offsets(
+/// `partitions` is sorted. The leader refuses a partition whose leader epoch differs from `epoch`.
+pub async fn list_offsets(
     cluster: &Cluster,
     leader: &str,
     partitions: &[Partition],
+    epoch: impl Fn(&Partition) -> i32,
     mark: Mark,
 ) -> Result<Offsets, Failure> {
     let timestamp = if mark == Mark::LogStart { -2 } else { -1 };
@@ -235,9 +238,10 @@ async fn list_offsets(
         .with_replica_id((-1).into())
         .with_isolation_level(i8::from(mark == Mark::LastStable));
     for of_topic in partitions.chunk_by(|a, b| a.0 == b.0) {
-        let asked = of_topic.iter().map(|(_, index)| {
+        let asked = of_topic.iter().map(|partition| {
             ListOffsetsPartition::default()
-                .with_partition_index(*index)
+                .with_partition_index(partition.1)
+                .with_current_leader_epoch(epoch(partition))
                 .with_timestamp(timestamp)
         });
         let topic = ListOffsetsTopic::default().with_name(text(&of_topic[0].0).into());

@@ -151,12 +151,12 @@ impl Links {
         match (before, source.coordinator_epochs().await) {
             (Err(why), _) | (_, Err(why)) => snapshot.groups.push(Err(why)),
             (before, after) if before != after => {
-                let why = "a coordinator of the source moved while they were read";
+                let why = "a group coordinator of the source changed while its offsets were read";
                 snapshot.groups.push(Err(why.into()));
             }
             (Ok(None), _) => found.notes.push(Note::new(format!(
-                "The link's user lacks Describe on the source's topic {OFFSETS_TOPIC}, so it cannot detect a group \
-                 whose coordinator is unavailable there. Such a group keeps its earlier offsets here."
+                "The link cannot check that the source's group coordinators are available, so a group may keep \
+                 older offsets here. Grant the link's user Describe on the source's topic {OFFSETS_TOPIC}."
             ))),
             _ => {}
         }
