@@ -312,3 +312,10 @@ def test_package_installs_starts_upgrades_and_goes(tmp_path):
     lines = done.stdout.splitlines()
     assert "enabled" in lines and "# mine" in lines and "a payment" in lines
     assert lines[-1] == "the data is left"
+
+
+@pytest.mark.full
+def test_the_packaged_binary_is_stripped(tmp_path):
+    subprocess.run(["dpkg-deb", "--extract", os.environ["OTTLA_DEB"], tmp_path], check=True)
+    sections = subprocess.check_output(["readelf", "--sections", "--wide", tmp_path / "usr/bin/ottla"], text=True)
+    assert ".text" in sections and ".symtab" not in sections
