@@ -39,6 +39,23 @@ def test_each_pod_writes_its_own_file_from_the_template(values):
         assert "@" not in written["profiles/node.properties"]
 
 
+@pytest.mark.parametrize("key", ["node-password", "node-alternate-password"])
+def test_a_node_password_that_jaas_would_change_is_refused(key, capfd):
+    def configure(password):
+        template = chart.pod_template(chart.render(SECURED), "ottla")
+        variables = template["spec"]["initContainers"][0]["env"]
+        (variable,) = [v for v in variables if v.get("valueFrom", {}).get("secretKeyRef", {}).get("key") == key]
+        variable["value"] = password
+        return chart.configured(template, "ottla-0")
+
+    assert "ottla-0.properties" in configure("it's; a=$(secret) *")
+    for character in '"\\\n\r':
+        with pytest.raises(subprocess.CalledProcessError):
+            configure(f"secret{character}")
+        error = capfd.readouterr().err
+        assert f"{key} " in error and "must not contain" in error and "secret" not in error
+
+
 def test_no_long_running_pod_reads_a_config_map_that_an_upgrade_changes():
     connect = {"enabled": True, "connectors": {"alerts": SINK, "rule": SINK | {"sql": AWKWARD}}}
     objects = chart.render(SECURED | {"connect": connect, "console": {"enabled": True}, "registry": {"enabled": True}})

@@ -153,6 +153,7 @@ security:
     extraHosts: []
   # A Secret in place of the generated one, with node-password, node-alternate-password, admin-password, connect-password
   # and, with httpUsers: file, rest-users and registry-users if the registry is enabled.
+  # The two node passwords cannot contain a double quote, a backslash or a line break.
   existingSecret: ""
   # Who can log in to Connect's REST API and the registry. scram: admin and the users below, with their Kafka passwords.
   # file: the NAME=PASSWORD lines in rest-users and registry-users.

@@ -14,6 +14,12 @@ fill() {
   done
 }
 
+# The nodes read their passwords inside a quoted JAAS value, and the chart's jobs read them as plain text.
+if [[ ${NODE_PASSWORD-}${NODE_ALTERNATE_PASSWORD-} == *[$'"\\\n\r']* ]]; then
+  echo "node-password and node-alternate-password must not contain a double quote, a backslash or a line break. Correct them in the Secret." >&2
+  exit 1
+fi
+
 role=BROKER
 ((index >= CONTROLLERS)) || role=CONTROLLER
 fill "${!role}" > "/etc/ottla/$POD_NAME.properties"

@@ -66,6 +66,11 @@ spec:
 {{- $sleep := int .Values.shutdown.sleepSeconds -}}
 {{- $members := list (printf "%s-members.%s.svc.%s." (include "ottla.fullname" .) .Release.Namespace .Values.clusterDomain) (include "ottla.members.port" .) -}}
 {{- $count := dict "name" "REPLICAS" "valueFrom" (dict "configMapKeyRef" (dict "name" (include "ottla.fullname" .) "key" "replicas" "optional" true)) -}}
+{{- $passwords := list -}}
+{{- with $security -}}
+{{- $passwords = append $passwords (include "ottla.security.variable" (dict "name" "NODE_PASSWORD" "secret" .passwords "key" "node-password") | fromJson) -}}
+{{- $passwords = append $passwords (include "ottla.security.variable" (dict "name" "NODE_ALTERNATE_PASSWORD" "secret" .passwords "key" "node-alternate-password") | fromJson) -}}
+{{- end -}}
 {{- $drain := ternary (dig "drainSeconds" 21600 .Values.shutdown) 0 $isBroker | int -}}
 spec:
   serviceAccountName: {{ include "ottla.serviceAccount" (dict "root" . "part" "") | quote }}
@@ -73,7 +78,7 @@ spec:
   terminationGracePeriodSeconds: {{ add $sleep $drain .Values.shutdown.waitSeconds .Values.shutdown.graceSeconds }}
   {{- include "ottla.spread" (dict "root" . "part" $part.part "nodes" .Values.spread.nodes "zones" .Values.spread.zones) | nindent 2 }}
   initContainers:
-    - {{ include "ottla.configContainer" (dict "root" . "scripts" (list "members" "configure") "args" $members "variables" $variables "env" (list $count) "resources" $part.resources "mounts" (list (dict "name" "data" "mountPath" "/var/lib/ottla"))) }}
+    - {{ include "ottla.configContainer" (dict "root" . "scripts" (list "members" "configure") "args" $members "variables" $variables "env" (prepend $passwords $count) "resources" $part.resources "mounts" (list (dict "name" "data" "mountPath" "/var/lib/ottla"))) }}
     {{- if and $isBroker (include "ottla.registry.secured" .) (include "ottla.security.assumesNoServiceAcls" .) }}
     - {{ include "ottla.security.serviceAclsGuard" $part }}
     {{- end }}
@@ -93,9 +98,8 @@ spec:
         - name: KAFKA_BROKER_RACK
           valueFrom: { fieldRef: { fieldPath: {{ printf "metadata.labels['%s']" .Values.rack.podLabel | quote }} } }
         {{- end }}
-        {{- with $security }}
-        - {{ include "ottla.security.variable" (dict "name" "NODE_PASSWORD" "secret" .passwords "key" "node-password") }}
-        - {{ include "ottla.security.variable" (dict "name" "NODE_ALTERNATE_PASSWORD" "secret" .passwords "key" "node-alternate-password") }}
+        {{- range $passwords }}
+        - {{ toJson . }}
         {{- end }}
         {{- with and (include "ottla.tiering.hasBucket" $part) .Values.tieredStorage.existingSecret }}
         {{- $secret := . }}
