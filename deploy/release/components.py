@@ -71,7 +71,14 @@ def cpp_library(binary: Path) -> Component:
     return Component("libstdc++", version, url, "GPL-3.0-or-later WITH GCC-exception-3.1")
 
 
-def crates(target: str) -> Iterator[Component]:
+def static_zlib(binary: Path, source: Path) -> Iterator[Component]:
+    """libz-sys compiles its own copy if it finds no shared zlib, as in a cross build."""
+    if "[libz.so" not in subprocess.check_output(["readelf", "--dynamic", "--wide", binary], text=True):
+        (version,) = re.findall(r'#define ZLIB_VERSION "(.+)"', (source / "src" / "zlib" / "zlib.h").read_text())
+        yield Component("zlib", version, f"pkg:github/madler/zlib@{version}", "Zlib")
+
+
+def crates(binary: Path, target: str) -> Iterator[Component]:
     """What is linked into the binary: no build scripts, macros or test dependencies."""
 
     def cargo(*arguments: str) -> str:
@@ -84,11 +91,9 @@ def crates(target: str) -> Iterator[Component]:
         if (name, version) in linked and crate["source"]:
             # Older crates separate the alternatives with a slash.
             licence = re.sub(r" ?/ ?", " OR ", crate["license"] or "")
-            url = f"pkg:cargo/{name}@{urllib.parse.quote(version)}"
-            yield Component(
-                name, version, url, licence, Path(crate["manifest_path"]).parent, ", ".join(crate["authors"])
-            )
-            yield from bundled(name, version)
+            url, source = f"pkg:cargo/{name}@{urllib.parse.quote(version)}", Path(crate["manifest_path"]).parent
+            yield Component(name, version, url, licence, source, ", ".join(crate["authors"]))
+            yield from static_zlib(binary, source) if name == "libz-sys" else bundled(name, version)
 
 
 def scripts() -> Iterator[Component]:
