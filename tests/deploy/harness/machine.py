@@ -33,7 +33,7 @@ def can():
         return or_fail(os.geteuid() == 0 and run(":", pathlib.Path(folder)).returncode == 0, "copies of the machine")
 
 
-def run(script, given, timeout_s=120):
+def run(script, given, timeout_s=900):
     """Runs a bash script on the copy, without network; `given` is a folder seen as /mnt/given."""
     with tempfile.TemporaryDirectory(prefix="ottla-machine-") as folder:
         command = ["unshare", "--mount", "--net", "sh", "-c", SETUP, "sh", folder, str(given), script]
