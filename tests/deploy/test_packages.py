@@ -319,3 +319,9 @@ def test_the_packaged_binary_is_stripped(tmp_path):
     subprocess.run(["dpkg-deb", "--extract", os.environ["OTTLA_DEB"], tmp_path], check=True)
     sections = subprocess.check_output(["readelf", "--sections", "--wide", tmp_path / "usr/bin/ottla"], text=True)
     assert ".text" in sections and ".symtab" not in sections
+
+
+@pytest.mark.full
+def test_the_package_depends_on_its_shared_libraries():
+    depends = subprocess.check_output(["dpkg-deb", "--field", os.environ["OTTLA_DEB"], "Depends"], text=True)
+    assert {"libgcc-s1", "libssl3", "zlib1g"} <= {entry.split()[0] for entry in depends.split(",")}
