@@ -73,6 +73,19 @@ async fn a_link_needs_rights_hides_its_secrets_and_copies_only_the_rights_on_its
         ),
         ..target.clone()
     };
+    let checker = Site {
+        options: format!(
+            "--source {} --source-config {}",
+            old.address,
+            there.java_properties("carol")
+        ),
+        ..target.clone()
+    };
+    let checked = checker.run("migrate check").stdout;
+    assert!(
+        checked.contains("source's topic __consumer_offsets"),
+        "{checked}"
+    );
     let verify = || verifier.run("migrate verify --topics shop.orders").ok();
     let shown = verify();
     assert!(

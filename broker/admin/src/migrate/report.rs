@@ -6,6 +6,7 @@ use std::fmt::{Display, Write};
 use serde_json::{Map, Value, json};
 
 use super::cluster::{Failure, Partition};
+use super::groups::OFFSETS_TOPIC;
 
 /// How many names a line of text lists. JSON has them all.
 const NAMES_SHOWN: usize = 5;
@@ -83,6 +84,14 @@ impl Finding {
         );
         Finding::new(Severity::NotChecked, what, message)
             .action(format!("Grant Describe on all {what} (*)."))
+    }
+
+    pub fn unchecked_coordinators(side: &str) -> Finding {
+        let message = format!(
+            "cannot check that the {side}'s group coordinators are available, so groups may be missing"
+        );
+        let action = format!("Grant Describe on the {side}'s topic {OFFSETS_TOPIC}.");
+        Finding::note("group_coordinators", message).action(action)
     }
 
     pub fn action(mut self, action: impl Into<String>) -> Finding {

@@ -65,6 +65,9 @@ pub async fn check(source: &Cluster, served: &[i16], by_link: bool) -> Result<Re
                     .may_hide
                     .then(|| Finding::hidden("groups", source.side)),
             );
+            if !groups.has_checked_coordinators {
+                report.add(Finding::unchecked_coordinators(source.side));
+            }
             report.extend(usage::group_types(&groups, served));
             report.extend(limits::of_groups(source, &groups).await);
         }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::log::Position;
 use super::{Selection, Side};
 use crate::migrate::cluster::Partition;
-use crate::migrate::groups::{self, Committed, Group, Groups, OFFSETS_TOPIC};
+use crate::migrate::groups::{self, Committed, Group, Groups};
 use crate::migrate::report::{Finding, Report, Severity};
 
 #[derive(Default)]
@@ -133,12 +133,7 @@ async fn list(side: &Side, report: &mut Report) -> Option<Groups> {
     };
     let listed = listed.map_err(failed).ok()?;
     if !listed.has_checked_coordinators {
-        let side = side.cluster.side;
-        let message = format!(
-            "cannot check that the {side}'s group coordinators are available, so groups may be missing"
-        );
-        let action = format!("Grant Describe on the {side}'s topic {OFFSETS_TOPIC}.");
-        report.add(Finding::note("group_coordinators", message).action(action));
+        report.add(Finding::unchecked_coordinators(side.cluster.side));
     }
     Some(listed)
 }
