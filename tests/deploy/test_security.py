@@ -151,12 +151,19 @@ class Pods:
 
 
 @needs_root
-@pytest.mark.parametrize("listener", ["shared", pytest.param("dedicated", marks=FULL_PROFILE)])
-def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, listener):
+@pytest.mark.parametrize(
+    ("listener", "http_users"), [("shared", "file"), pytest.param("dedicated", "scram", marks=FULL_PROFILE)]
+)
+def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, listener, http_users):
     tmp_path.chmod(0o755)
     connect = {"enabled": True, "mode": "distributed", "connectors": {"alerts": SINK, "rule": RULE}}
     values = {"replicas": 1, "config": {"group.initial.rebalance.delay.ms": 0}, "interBroker": {"listener": listener}}
-    objects = chart.render(values | {"security": SECURITY, "connect": connect})
+    security = SECURITY | {"httpUsers": http_users}
+    objects = chart.render(values | {"security": security, "connect": connect})
+    # As `kubectl create secret --from-file` stores them.
+    for key, ending in (("admin-password", "\r\n"), ("connect-password", "\n")):
+        saved = secrets(objects)["ottla-passwords", key] + ending
+        objects["Secret", "ottla-passwords"]["data"][key] = base64.b64encode(saved.encode()).decode()
     names = dict.fromkeys(["ottla", "ottla-headless", "ottla-0.ottla-headless"], 1) | {"ottla-connect-distributed": 3}
     hosts = Hosts(tmp_path, {f"{name}.{DOMAIN}": ADDRESS.format(host) for name, host in names.items()})
     network = hosts.add("broker", ADDRESS.format(1))
@@ -192,13 +199,13 @@ def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, list
         assert json.loads(hosts.kcat(bootstrap, *shop, *first))["amount"] == 499
 
         release = installed(objects, "installed", users={"shop": {}}) | {"voters": "", "address": ""}
-        security = SECURITY | {"users": {"shop": {"deleted": True}}}
+        security |= {"users": {"shop": {"deleted": True}}}
         without = chart.render_upgrade(tmp_path, release, values | {"security": security, "connect": connect})
         assert "1 deleted. ACLs: 0 created, 6 deleted" in pods.run(without, access_job(without))
         with pytest.raises(AssertionError, match="Authentication failed"):
             hosts.kcat(bootstrap, *shop, "-L", "-m", "1")
         logs = "".join(pod.log.read_text() for pod in [broker, *pods.all])
-        assert not any(text in logs for (_, key), text in secrets(objects).items() if "password" in key)
+        assert not any(text.strip() in logs for (_, key), text in secrets(objects).items() if "password" in key)
     finally:
         pods.close()
         broker.kill()

@@ -108,6 +108,8 @@ pub struct Variable {
 pub fn environment(variables: impl Iterator<Item = (String, String)>) -> Vec<Variable> {
     let variables = variables.filter_map(|(name, value)| {
         let key = ottla_base::key_with_prefix("CONNECT_", &name, &value)?;
+        // A Secret that was made from a file usually ends with a line break.
+        let value = value.trim_end_matches(['\r', '\n']).to_owned();
         // The images configure Java's logging with these.
         (!key.starts_with("log4j")).then_some(Variable { name, key, value })
     });

@@ -14,7 +14,10 @@ request() {
 # Prints USER:PASSWORD.
 credentials() {
   if [[ -v ADMIN_PASSWORD ]]; then
-    printf 'admin:%s' "$ADMIN_PASSWORD"
+    # `access apply` stores the password without its trailing line breaks.
+    local password=$ADMIN_PASSWORD
+    while [[ $password == *[$'\r\n'] ]]; do password=${password%?}; done
+    printf 'admin:%s' "$password"
     return
   fi
   local line entry='^[[:space:]]*([^#![:space:]=:][^[:space:]=:]*)[[:space:]]*[=:][[:space:]]*(.*[^[:space:]])'
