@@ -54,6 +54,10 @@ def test_a_node_password_that_jaas_would_change_is_refused(key, capfd):
             configure(f"secret{character}")
         error = capfd.readouterr().err
         assert f"{key} " in error and "must not contain" in error and "secret" not in error
+    if key == "node-password":
+        with pytest.raises(subprocess.CalledProcessError):
+            configure("")
+        assert "node-password is empty" in capfd.readouterr().err
 
 
 def test_no_long_running_pod_reads_a_config_map_that_an_upgrade_changes():
