@@ -26,6 +26,17 @@ BUNDLED = {
     "tikv-jemalloc-sys": ("jemalloc/jemalloc", "BSD-2-Clause"),
     "zstd-sys": ("facebook/zstd", "BSD-3-Clause OR GPL-2.0-only"),
 }
+# Other versioned libraries in a crate's source: the repository, the licence, and the header and macro with the version.
+VENDORED = {
+    "libz-sys": [("madler/zlib", "Zlib", "src/zlib/zlib.h", "ZLIB_VERSION")],
+    "rdkafka-sys": [
+        ("lz4/lz4", "BSD-2-Clause", "librdkafka/src/lz4.h", "LZ4_VERSION"),
+        ("DaveGamble/cJSON", "MIT", "librdkafka/src/cJSON.h", "CJSON_VERSION"),
+        ("nanopb/nanopb", "Zlib", "librdkafka/src/nanopb/pb.h", "NANOPB_VERSION"),
+        ("Cyan4973/xxHash", "BSD-2-Clause", "librdkafka/src/rdxxhash.h", "XXH_VERSION"),
+    ],
+    "rust-librocksdb-sys": [("Cyan4973/xxHash", "BSD-2-Clause", "rocksdb/util/xxhash.h", "XXH_VERSION")],
+}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -71,11 +82,14 @@ def cpp_library(binary: Path) -> Component:
     return Component("libstdc++", version, url, "GPL-3.0-or-later WITH GCC-exception-3.1")
 
 
-def static_zlib(binary: Path, source: Path) -> Iterator[Component]:
-    """libz-sys compiles its own copy if it finds no shared zlib, as in a cross build."""
-    if "[libz.so" not in subprocess.check_output(["readelf", "--dynamic", "--wide", binary], text=True):
-        (version,) = re.findall(r'#define ZLIB_VERSION "(.+)"', (source / "src" / "zlib" / "zlib.h").read_text())
-        yield Component("zlib", version, f"pkg:github/madler/zlib@{version}", "Zlib")
+def vendored(crate: str, source: Path) -> Iterator[Component]:
+    for repository, licence, header, macro in VENDORED.get(crate, ()):
+        # The version is one string, or three macros with a number each.
+        pattern = rf'^#define {macro}(?:_MAJOR|_MINOR|_RELEASE|_PATCH)? +(?:"\D*)?(\d[\d.]*)'
+        version = ".".join(re.findall(pattern, (source / header).read_text(), re.MULTILINE))
+        if not version:
+            raise ValueError(f"{source / header} lacks {macro}; correct VENDORED in {__file__}")
+        yield Component(repository.split("/")[1], version, f"pkg:github/{repository.lower()}@{version}", licence)
 
 
 def crates(binary: Path, target: str) -> Iterator[Component]:
@@ -85,6 +99,7 @@ def crates(binary: Path, target: str) -> Iterator[Component]:
         return subprocess.check_output(["cargo", *arguments, "--locked"], cwd=ROOT, text=True)
 
     tree = cargo("tree", "-p", "ottla-broker", f"--target={target}", "--edges=normal,no-proc-macro", "--prefix=none")
+    has_shared_zlib = "[libz.so" in subprocess.check_output(["readelf", "--dynamic", "--wide", binary], text=True)
     linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
     for crate in json.loads(cargo("metadata", "--format-version=1", f"--filter-platform={target}"))["packages"]:
         name, version = crate["name"], crate["version"]
@@ -93,7 +108,10 @@ def crates(binary: Path, target: str) -> Iterator[Component]:
             licence = re.sub(r" ?/ ?", " OR ", crate["license"] or "")
             url, source = f"pkg:cargo/{name}@{urllib.parse.quote(version)}", Path(crate["manifest_path"]).parent
             yield Component(name, version, url, licence, source, ", ".join(crate["authors"]))
-            yield from static_zlib(binary, source) if name == "libz-sys" else bundled(name, version)
+            yield from bundled(name, version)
+            # libz-sys compiles its own copy only if it finds no shared zlib, as in a cross build.
+            if name != "libz-sys" or not has_shared_zlib:
+                yield from vendored(name, source)
 
 
 def scripts() -> Iterator[Component]:

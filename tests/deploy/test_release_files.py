@@ -108,8 +108,10 @@ def test_the_sbom_and_the_licences_cover_what_is_shipped(files):
     components = json.loads((files / f"{NAME}.cdx.json").read_text())["components"]
     names = {component["name"] for component in components}
     versions = {component["name"]: component["version"] for component in components}
-    for library in ("rocksdb", "librdkafka", "jemalloc", "zstd", "rust-std", "libstdc++"):
+    vendored = ("lz4", "cJSON", "nanopb", "xxHash")
+    for library in ("rocksdb", "librdkafka", "jemalloc", "zstd", *vendored, "rust-std", "libstdc++"):
         assert re.fullmatch(r"\d+\.\d+\.\d+", versions[library])
+    assert ("zlib" in names) != ("[libz.so" in output("readelf", "--dynamic", tools.ottla()))
     assert versions["rust-librocksdb-sys"].endswith(f"+{versions['rocksdb']}")
     assert {"tokio", "openraft", "rust-librocksdb-sys", "preact", "libssl3"} <= names
     assert not {"proptest", "esbuild", "ottla-node", "libstdc++6"} & names
