@@ -177,7 +177,9 @@ release: setup-tests release-preflight dist dist-aarch64 $(TOOLS)/bin/cargo-deb 
 
 deb: dist $(TOOLS)/bin/cargo-deb ## a Debian package, at $(DEB)
 	mkdir -p $(dir $(DEB))
-	$(TOOLS)/bin/cargo-deb -p ottla-broker --profile dist --no-build --no-strip -o $(DEB)
+	@# dpkg-shlibdeps reports no dependencies if it finds a library outside any package, such as the libgcc of a separately installed GCC.
+	LD_LIBRARY_PATH=/lib/$$(dpkg-architecture -qDEB_HOST_MULTIARCH) \
+		$(TOOLS)/bin/cargo-deb -p ottla-broker --profile dist --no-build --no-strip -o $(DEB)
 
 verify: setup-tests ## checks formatting, lints and generated files; changes nothing
 	cargo fmt --all --check

@@ -325,3 +325,4 @@ def test_the_packaged_binary_is_stripped(tmp_path):
 def test_the_package_depends_on_its_shared_libraries():
     depends = subprocess.check_output(["dpkg-deb", "--field", os.environ["OTTLA_DEB"], "Depends"], text=True)
     assert {"libgcc-s1", "libssl3", "zlib1g"} <= {entry.split()[0] for entry in depends.split(",")}
+    assert "libc6 (>= 2." in depends
