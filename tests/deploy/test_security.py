@@ -203,7 +203,7 @@ def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, list
         without = chart.render_upgrade(tmp_path, release, values | {"security": security, "connect": connect})
         assert "1 deleted. ACLs: 0 created, 6 deleted" in pods.run(without, access_job(without))
         with pytest.raises(AssertionError, match="Authentication failed"):
-            hosts.kcat(bootstrap, *shop, "-L", "-m", "1")
+            hosts.kcat(bootstrap, *shop, "-L", "-m", "15")
         logs = "".join(pod.log.read_text() for pod in [broker, *pods.all])
         assert not any(text.strip() in logs for (_, key), text in secrets(objects).items() if "password" in key)
     finally:
