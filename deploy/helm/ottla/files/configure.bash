@@ -16,8 +16,9 @@ fill() {
 
 # The nodes read their passwords inside a quoted JAAS value, and the chart's jobs read them as plain text.
 if [[ ${NODE_PASSWORD-}${NODE_ALTERNATE_PASSWORD-} == *[$'"\\\n\r']* ]]; then
-  echo "node-password and node-alternate-password must not contain a double quote, a backslash or a line break. Correct them in the Secret." \
-    "If other nodes already run with such a password, roll back and rotate it first: they reject a node with a different one." >&2
+  echo "node-password and node-alternate-password must not contain a double quote, a backslash or a line break." \
+    "In a new cluster, correct them in the Secret. If other nodes already run with such a password, they reject a node with a different one:" \
+    "return to the previous chart, rotate the password, and upgrade again." >&2
   exit 1
 fi
 if [[ -v NODE_PASSWORD && -z $NODE_PASSWORD ]]; then
