@@ -18,7 +18,7 @@ fill() {
 if [[ ${NODE_PASSWORD-}${NODE_ALTERNATE_PASSWORD-} == *[$'"\\\n\r']* ]]; then
   echo "node-password and node-alternate-password must not contain a double quote, a backslash or a line break." \
     "In a new cluster, correct them in the Secret. If other nodes already run with such a password, they reject a node with a different one:" \
-    "return to the previous chart, rotate the password, and upgrade again." >&2
+    "roll back to the previous chart version, rotate the password (docs/secure/setup.md#the-charts-secrets), and upgrade again." >&2
   exit 1
 fi
 if [[ -v NODE_PASSWORD && -z $NODE_PASSWORD ]]; then
