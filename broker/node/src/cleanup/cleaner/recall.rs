@@ -109,6 +109,7 @@ pub fn measure(
     is_stopping: &dyn Fn() -> bool,
 ) -> Result<Sizes, NotYet> {
     tracing::info!(partition = %id, "scanning a compacted log to measure its size");
+    survey::wait_for_last_batch(store, id, log)?;
     let mut left = Measure::default();
     let mut next = log.log_start_offset;
     loop {

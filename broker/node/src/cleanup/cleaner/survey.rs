@@ -10,6 +10,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use ottla_log::{IndexRow, Store, StoreError, batch_span};
 use ottla_proto::config::Compaction;
 use ottla_proto::ids::PartitionId;
@@ -206,17 +207,30 @@ fn earlier(a: Place, b: Place) -> Place {
     if b.offset < a.offset { b } else { a }
 }
 
+/// Returns the last batch below the high watermark, once the store has it and therefore all before it. The other
+/// replicas can commit a batch while this one's write is still queued.
+pub fn wait_for_last_batch(
+    store: &dyn Store,
+    partition: PartitionId,
+    log: &Extent,
+) -> Result<Option<Bytes>, StoreError> {
+    let end = log.end.offset;
+    let mut found = store.batches(partition, end - 1, end, 1)?;
+    if found.is_empty() {
+        store.write(Vec::new())?;
+        found = store.batches(partition, end - 1, end, 1)?;
+    }
+    Ok(found.pop())
+}
+
 /// Where the last batch begins.
 fn last_batch(
     store: &dyn Store,
     partition: PartitionId,
     log: &Extent,
 ) -> Result<Place, StoreError> {
-    let end = log.end.offset;
-    let found = store.batches(partition, end - 1, end, 1)?;
-    let last = found
-        .first()
-        .and_then(|b| Some((batch_span(b)?.0, b.len())));
+    let found = wait_for_last_batch(store, partition, log)?;
+    let last = found.and_then(|b| Some((batch_span(&b)?.0, b.len())));
     let (offset, bytes) = last.unwrap_or((log.log_start_offset, 0));
     Ok(Place {
         offset,

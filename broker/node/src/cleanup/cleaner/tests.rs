@@ -156,6 +156,33 @@ fn one_value_per_key_is_left_and_tombstones_go_after_their_time() {
     world.check();
 }
 
+/// A log whose last batch is committed, but not in the store yet.
+fn with_a_queued_batch() -> World {
+    let store = ottla_simulation::Disk::default().open();
+    let mut world = World::new(Disk::Simulated(store.clone()), EAGER);
+    world.produce(&[old(1, Some(10)), old(1, Some(10))], Codec::None);
+    store.stall();
+    world.produce(&[old(2, Some(10))], Codec::None);
+    assert_eq!(world.batches().len(), 1);
+    world
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_log_is_compacted_up_to_a_last_batch_whose_write_is_queued() {
+    let mut world = with_a_queued_batch();
+    world.clean(1000, u64::MAX);
+    let offsets = Vec::from_iter(world.read().iter().map(|r| r.offset));
+    assert_eq!(offsets, [1, 2]);
+    world.check();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_measured_size_includes_a_batch_whose_write_is_queued() {
+    let mut world = with_a_queued_batch();
+    world.lose_row();
+    world.check();
+}
+
 #[test]
 fn a_copy_keeps_expired_tombstones_but_not_superseded_records() {
     let mut world = World::new(Disk::memory(), EAGER);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_log::{MemoryStore, Op, RocksStore, StateKey, Store, StoreOptions};
+use ottla_log::{MemoryStore, Op, RocksStore, StateKey, Store, StoreOptions, Write};
 use ottla_proto::config::Compaction;
 use ottla_proto::ids::{GroupId, PartitionId};
 use ottla_proto::limits::INDEX_INTERVAL_BYTES;
@@ -13,6 +13,7 @@ use ottla_proto::memory::MemoryShares;
 use ottla_raft::{
     Command, EntryContext, PartitionState, aborted_rows, last_row_before, tombstones_end,
 };
+use ottla_simulation::DiskStore;
 use ottla_wire::batch::{BatchBuilder, BatchHeader, HEADER_BYTES, intact, patch_head, records};
 use ottla_wire::compress::Codec;
 
@@ -31,6 +32,8 @@ pub const START_MS: i64 = 1_000_000;
 pub enum Disk {
     Memory(Arc<MemoryStore>),
     Rocks(Option<Box<RocksStore>>, tempfile::TempDir),
+    /// An append does not wait for its write.
+    Simulated(Arc<DiskStore>),
 }
 
 impl Disk {
@@ -49,6 +52,7 @@ impl Disk {
         match self {
             Disk::Memory(store) => &**store,
             Disk::Rocks(store, _) => store.as_deref().expect("open"),
+            Disk::Simulated(store) => &**store,
         }
     }
 
@@ -235,7 +239,14 @@ impl World {
             partition: PARTITION,
             row,
         }));
-        self.disk.store().write(ops).expect("written");
+        match &self.disk {
+            Disk::Simulated(store) => store.submit(Write {
+                ops,
+                sync: true,
+                done: Box::new(|result| result.expect("written")),
+            }),
+            disk => disk.store().write(ops).expect("written"),
+        }
         self.history.extend(Kept::of(&batch));
         self.written.insert(base_offset, batch);
     }
