@@ -51,9 +51,10 @@ def test_a_node_password_that_jaas_would_change_is_refused(key, capfd):
     assert "ottla-0.properties" in configure("it's; a=$(secret) *")
     for character in '"\\\n\r':
         with pytest.raises(subprocess.CalledProcessError):
-            configure(f"secret{character}")
+            configure(f"canary{character}")
         error = capfd.readouterr().err
-        assert f"{key} " in error and "must not contain" in error and "secret" not in error
+        assert f"{key} " in error and "must not contain" in error and "canary" not in error
+        assert "rotate the password (docs/secure/setup.md" in error
     if key == "node-password":
         with pytest.raises(subprocess.CalledProcessError):
             configure("")
