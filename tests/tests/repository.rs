@@ -29,7 +29,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("controller", "base proto"),
     (
         "broker/node",
-        "base proto wire security client coordinator log raft peer tier controller tests",
+        "base proto wire security client coordinator log raft peer tier controller simulation tests",
     ),
     (
         "broker/server",

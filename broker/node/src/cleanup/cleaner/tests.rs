@@ -1,6 +1,7 @@
 //! Random produce, compaction, trims, restarts and a clock that goes on, against a simple model, on the
 //! store in memory and on the real one.
 
+mod disk;
 mod transactions;
 mod world;
 
@@ -12,7 +13,8 @@ use ottla_wire::compress::Codec;
 use proptest::prelude::*;
 
 use super::pass::PassError;
-use world::{Disk, Kept, PARTITION, World, Written};
+use disk::Disk;
+use world::{Kept, PARTITION, World, Written};
 
 #[derive(Clone, Debug)]
 enum Step {

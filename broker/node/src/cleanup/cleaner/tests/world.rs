@@ -2,18 +2,15 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_log::{MemoryStore, Op, RocksStore, StateKey, Store, StoreOptions, Write};
+use ottla_log::{Op, StateKey};
 use ottla_proto::config::Compaction;
 use ottla_proto::ids::{GroupId, PartitionId};
 use ottla_proto::limits::INDEX_INTERVAL_BYTES;
-use ottla_proto::memory::MemoryShares;
 use ottla_raft::{
     Command, EntryContext, PartitionState, aborted_rows, last_row_before, tombstones_end,
 };
-use ottla_simulation::DiskStore;
 use ottla_wire::batch::{BatchBuilder, BatchHeader, HEADER_BYTES, intact, patch_head, records};
 use ottla_wire::compress::Codec;
 
@@ -22,50 +19,12 @@ use super::super::pass::{self, Log, Pace, PassError, Report, Task};
 use super::super::recall::measure;
 use super::super::state::{CleanerState, Left, Place};
 use super::super::survey::{self, Extent};
+use super::disk::Disk;
 use crate::base::append::append_command;
 
 pub const PARTITION: PartitionId = PartitionId(7);
 pub const GROUP: GroupId = GroupId(3);
 pub const START_MS: i64 = 1_000_000;
-
-/// A store that can be closed and opened again.
-pub enum Disk {
-    Memory(Arc<MemoryStore>),
-    Rocks(Option<Box<RocksStore>>, tempfile::TempDir),
-    /// An append does not wait for its write.
-    Simulated(Arc<DiskStore>),
-}
-
-impl Disk {
-    pub fn memory() -> Disk {
-        Disk::Memory(Arc::default())
-    }
-
-    pub fn rocks() -> Disk {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut disk = Disk::Rocks(None, folder);
-        disk.reopen();
-        disk
-    }
-
-    pub fn store(&self) -> &dyn Store {
-        match self {
-            Disk::Memory(store) => &**store,
-            Disk::Rocks(store, _) => store.as_deref().expect("open"),
-            Disk::Simulated(store) => &**store,
-        }
-    }
-
-    fn reopen(&mut self) {
-        if let Disk::Rocks(store, folder) = self {
-            drop(store.take());
-            let options = StoreOptions::new(MemoryShares::of(256 << 20));
-            *store = Some(Box::new(
-                RocksStore::open(folder.path(), &options).expect("it opens"),
-            ));
-        }
-    }
-}
 
 /// A record to write.
 #[derive(Clone, Debug)]
@@ -239,14 +198,7 @@ impl World {
             partition: PARTITION,
             row,
         }));
-        match &self.disk {
-            Disk::Simulated(store) => store.submit(Write {
-                ops,
-                sync: true,
-                done: Box::new(|result| result.expect("written")),
-            }),
-            disk => disk.store().write(ops).expect("written"),
-        }
+        self.disk.append(ops);
         self.history.extend(Kept::of(&batch));
         self.written.insert(base_offset, batch);
     }
