@@ -52,6 +52,28 @@ async fn a_full_cluster_and_a_closed_index_cost_no_record_full_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn concurrent_requests_that_infer_different_types_lose_no_record() {
+    const FIELDS: u64 = 20;
+    installed();
+    within(240, "a race of dynamic mapping", async {
+        let broker = Broker::start().await;
+        let search = OpenSearch::start();
+        // Each type accepts the other's value once it is mapped. The last document conflicts with itself.
+        let mut values = Vec::from_iter((0..FIELDS).flat_map(|n| ["908", "7.5"].map(|v| format!(r#"{{"f{n}":{v}}}"#))));
+        values.push(r#"{"mixed":[1,"a"]}"#.into());
+        let records = Vec::from_iter(values.iter().map(|value| (None, Some(value.as_str()), NOON_MS)));
+        topic(broker.address, "raced", &records).await;
+        let more = format!("{DEAD}key.ignore=true\nbatch.size=1\nmax.in.flight.requests=4\n");
+        let mut worker = start(&broker, &[connector("raced", "raced", &search.url(), &more)]);
+        search.wait_for("raced", 2 * FIELDS, WAIT).await;
+        let skipped = "kafka_connect_task_error_metrics_total_records_skipped{connector=\"raced\",task=\"0\"} 1\n";
+        wait_until("one record is skipped", || worker.metrics().contains(skipped)).await;
+        assert_eq!(worker.stop(), 0, "{}", worker.log());
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn many_refused_documents_become_letters_together() {
     const REFUSED: usize = 20_000;
     const TOGETHER: usize = 2000;

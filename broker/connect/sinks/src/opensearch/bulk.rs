@@ -347,6 +347,8 @@ impl Bulk {
             // A delete succeeds whatever the mapping is.
             Verdict::Written | Verdict::Conflict if !item.is_delete() => Evidence::Accepted,
             Verdict::Bad => Evidence::Rejected(Suspect::Record, retries),
+            // Counted once, because a retry lacks the accepted records that end its streak.
+            Verdict::TypeConflict if retries == 0 => Evidence::Rejected(Suspect::Record, retries),
             Verdict::IndexFault if is_too_wide(document, reply.error.shown(true)) => {
                 Evidence::Rejected(Suspect::Record, retries)
             }
@@ -392,9 +394,8 @@ impl Bulk {
             let (item, rollover) = (&batch.items[i], place.route.layout.rollover);
             let ordered = item.key.filter(|_| upsert || rollover == Rollover::Alias);
             let index = || format!("index {}", evidence[at].0);
-            let judged = rejections
-                .get(&at)
-                .map(|found| (policy.judge(*found), *found));
+            let counted = rejections.get(&at).copied();
+            let judged = self.rejections.judge(reply.verdict, retries, counted);
             match (reply.verdict, judged) {
                 (_, Some((Decision::Skip, rejection))) => {
                     outcome

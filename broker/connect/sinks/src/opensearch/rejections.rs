@@ -10,9 +10,13 @@ use ottla_connect_sdk::sinks::blame::{Decision, Policy, Rejection, Streaks, Susp
 use serde_json::Value;
 
 use super::document::Indexes;
+use super::response::Verdict;
 
 /// Retries of a record that may not be at fault, unless `max.retries` is lower.
 const RETRIES: u32 = 5;
+/// The same after a [`Verdict::TypeConflict`]. They are fewer, because a race ends with one mapping update, and a bad
+/// document delays its batch for all of them.
+const TYPE_CONFLICT_RETRIES: u32 = 3;
 
 /// The server's default of `index.mapping.total_fields.limit`.
 const DEFAULT_FIELD_LIMIT: usize = 1000;
@@ -76,6 +80,27 @@ impl Rejections {
             || current
                 .get(&record.topic)
                 .is_some_and(|(time, name)| name != index && Some(*time) > record.timestamp)
+    }
+
+    /// What becomes of a rejected item. `counted` is its result of [`Self::count`].
+    pub fn judge(
+        &self,
+        verdict: Verdict,
+        retries: u32,
+        counted: Option<Rejection>,
+    ) -> Option<(Decision, Rejection)> {
+        let is_type_conflict = verdict == Verdict::TypeConflict;
+        let rejection = counted.or(is_type_conflict.then_some(Rejection {
+            suspect: Suspect::Record,
+            retries,
+            alike: 0,
+        }))?;
+        let may_be_race =
+            is_type_conflict && retries < TYPE_CONFLICT_RETRIES.min(self.policy.retries);
+        match self.policy.judge(rejection) {
+            Decision::Skip if may_be_race => Some((Decision::Retry, rejection)),
+            decision => Some((decision, rejection)),
+        }
     }
 
     /// Takes the items of a request with their indexes, and returns the rejections by position. All rejections of one

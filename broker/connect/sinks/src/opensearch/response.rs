@@ -25,7 +25,6 @@ const DOCUMENT_ERRORS: &[&str] = &[
 /// An `illegal_argument_exception` can be about anything. It is about the document if its reason has one of these.
 const DOCUMENT_REASONS: &[&str] = &[
     "can't merge a non",
-    "cannot be changed from type",
     "cannot change docvalues type",
     "cannot change field",
     "cannot parse",
@@ -84,6 +83,9 @@ pub enum Verdict {
     Blocked,
     /// The index lacks something that its owner can provide, such as a higher field limit.
     IndexFault,
+    /// Dynamic mapping has inferred two types for a new field. If one came from a concurrent request, a retry is parsed
+    /// with the type that won, and can succeed. If both came from this document, it is bad.
+    TypeConflict,
     Bad,
     /// It is not known to be about the document, and no repetition helps.
     Never,
@@ -143,6 +145,11 @@ pub fn index_state(status: u16, kind: &str, reason: &str) -> Option<Verdict> {
 }
 
 impl ItemError {
+    fn is_type_conflict(&self) -> bool {
+        let reason = self.reason.as_deref().unwrap_or_default();
+        self.kind == "illegal_argument_exception" && reason.contains("cannot be changed from type")
+    }
+
     fn is_about_document(&self) -> bool {
         let reason = self.reason.as_deref().unwrap_or_default().to_lowercase();
         DOCUMENT_ERRORS.contains(&self.kind.as_str())
@@ -173,6 +180,7 @@ impl ItemResult {
             404 if kind.is_empty() => Verdict::Written,
             400 | 403 if passes(kind) => Verdict::Again,
             408 | 409 | 429 | 500.. => Verdict::Again,
+            400 if error.is_some_and(ItemError::is_type_conflict) => Verdict::TypeConflict,
             400 if error.is_some_and(ItemError::is_about_document) => Verdict::Bad,
             413 => Verdict::Bad,
             _ => Verdict::Never,
@@ -263,7 +271,7 @@ mod tests {
                 400,
                 illegal,
                 "mapper [n] cannot be changed from type [long] to [text]",
-                Verdict::Bad,
+                Verdict::TypeConflict,
             ),
             (
                 400,

@@ -284,6 +284,7 @@ async fn a_reset_restores_a_document_that_an_older_record_has_replaced() {
 }
 
 const FIELD_LIMIT: &str = "Limit of total fields [9] has been exceeded";
+const TYPE_CONFLICT: &str = "mapper [n] cannot be changed from type [float] to [long]";
 
 /// A world whose index rejects the negative numbers.
 async fn rejecting(reason: &'static str, limit: &str, numbers: &[i64]) -> World {
@@ -306,6 +307,9 @@ async fn a_fault_of_the_index_is_retried_until_it_is_repaired() {
         ("failed to parse", "0", &[-1, -2, -3, -4], 4),
         (FIELD_LIMIT, "3", &[1, -2, 3], 0),
         (FIELD_LIMIT, "0", &[1, -2, 3], 1),
+        (TYPE_CONFLICT, "2", &[-1, 2, -3, 4], 2),
+        (TYPE_CONFLICT, "2", &[-1, -2, 3], 0),
+        (TYPE_CONFLICT, "0", &[-1, -2, 3], 2),
     ] {
         let mut world = rejecting(reason, limit, numbers).await;
         world.open(0);
@@ -317,6 +321,32 @@ async fn a_fault_of_the_index_is_retried_until_it_is_repaired() {
             (world.bad, world.stored().len()),
             (skipped, numbers.len() - skipped),
             "{reason} {limit} {numbers:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_type_conflict_is_retried_at_most_three_times() {
+    // The server rejects the document in its first `rejections` requests.
+    for (max_retries, rejections, requests, skipped) in [
+        ("10", 1, 2, 0),
+        ("10", 3, 4, 0),
+        ("10", 4, 4, 1),
+        ("1", 4, 2, 1),
+        ("0", 4, 1, 1),
+    ] {
+        let mut world = rejecting(TYPE_CONFLICT, "100", &[-1]).await;
+        world.props.insert("max.retries".into(), max_retries.into());
+        world.open(0);
+        world.read(1);
+        world.settle_within(rejections).await.unwrap();
+        world.index.lock().unwrap().rejection = None;
+        world.settle().await.unwrap();
+        let sent = world.index.lock().unwrap().requests;
+        assert_eq!(
+            (sent, world.bad, world.stored().len()),
+            (requests, skipped, 1 - skipped),
+            "{max_retries} {rejections}"
         );
     }
 }
