@@ -109,6 +109,8 @@ struct Progress {
     /// The items without an end, in order, and how often each has had [`Decision::Retry`].
     left: Vec<(usize, u32)>,
     retried: bool,
+    /// If the last request had mapping conflicts to retry: the most retries that one of them has had.
+    mapping_conflict: Option<u32>,
 }
 
 /// A try of some items.
@@ -141,6 +143,7 @@ impl Bulk {
             outcome: Outcome::default(),
             left: (0..batch.items.len()).map(|i| (i, 0)).collect(),
             retried: false,
+            mapping_conflict: None,
         };
         // Smaller requests after one that was refused as a whole: all from then on, or until others get through.
         let mut bound = batch.items.len();
@@ -198,6 +201,10 @@ impl Bulk {
             } else {
                 pauses.reset();
                 most = (2 * most).min(bound);
+            }
+            // This does not count towards `max.retries`, so that a bad document cannot fail the task.
+            if let Some(retries) = progress.mapping_conflict.take() {
+                tokio::time::sleep(self.retries.first.saturating_mul(1 << retries)).await;
             }
         }
         Ok(progress.outcome)
@@ -346,11 +353,9 @@ impl Bulk {
         let evidence = match reply.verdict {
             // A delete succeeds whatever the mapping is.
             Verdict::Written | Verdict::Conflict if !item.is_delete() => Evidence::Accepted,
-            Verdict::Bad => Evidence::Rejected(Suspect::Record, retries),
-            // Counted once, because a retry lacks the accepted records that end its streak.
-            Verdict::TypeConflict if retries == 0 => Evidence::Rejected(Suspect::Record, retries),
+            Verdict::Bad | Verdict::MappingConflict => Evidence::of_record(retries),
             Verdict::IndexFault if is_too_wide(document, reply.error.shown(true)) => {
-                Evidence::Rejected(Suspect::Record, retries)
+                Evidence::of_record(retries)
             }
             // An index that is no longer current may stay read-only permanently.
             Verdict::Blocked
@@ -395,7 +400,9 @@ impl Bulk {
             let ordered = item.key.filter(|_| upsert || rollover == Rollover::Alias);
             let index = || format!("index {}", evidence[at].0);
             let counted = rejections.get(&at).copied();
-            let judged = self.rejections.judge(reply.verdict, retries, counted);
+            let judged = self
+                .rejections
+                .judge(reply.verdict, evidence[at].1, counted);
             match (reply.verdict, judged) {
                 (_, Some((Decision::Skip, rejection))) => {
                     outcome
@@ -411,6 +418,9 @@ impl Bulk {
                         return Err(fatal(error.to_string()));
                     }
                     why = Some(error);
+                }
+                (Verdict::MappingConflict, _) => {
+                    progress.mapping_conflict = progress.mapping_conflict.max(Some(retries));
                 }
                 (Verdict::Never, _) if place.is_sent() => {
                     return Err(reply.error.at(index()).into_failure());

@@ -14,9 +14,9 @@ use super::response::Verdict;
 
 /// Retries of a record that may not be at fault, unless `max.retries` is lower.
 const RETRIES: u32 = 5;
-/// The same after a [`Verdict::TypeConflict`]. They are fewer, because a race ends with one mapping update, and a bad
-/// document delays its batch for all of them.
-const TYPE_CONFLICT_RETRIES: u32 = 3;
+/// Retries after a [`Verdict::MappingConflict`]. A race ends with one mapping update, and a bad document delays its batch
+/// for all of them.
+const MAPPING_CONFLICT_RETRIES: u32 = 3;
 
 /// The server's default of `index.mapping.total_fields.limit`.
 const DEFAULT_FIELD_LIMIT: usize = 1000;
@@ -30,7 +30,20 @@ pub enum Evidence {
     Accepted,
     /// With the number of its retries.
     Rejected(Suspect, u32),
+    /// The same for the retry of a suspect record. It joins no streak, because the request lacks the accepted records
+    /// that were between the rejected ones.
+    RejectedAgain(u32),
     None,
+}
+
+impl Evidence {
+    /// A rejection for the record's content.
+    pub fn of_record(retries: u32) -> Evidence {
+        match retries {
+            0 => Evidence::Rejected(Suspect::Record, 0),
+            _ => Evidence::RejectedAgain(retries),
+        }
+    }
 }
 
 pub struct Rejections {
@@ -82,21 +95,23 @@ impl Rejections {
                 .is_some_and(|(time, name)| name != index && Some(*time) > record.timestamp)
     }
 
-    /// What becomes of a rejected item. `counted` is its result of [`Self::count`].
+    /// What becomes of an item, if it was rejected. `counted` is its result of [`Self::count`].
     pub fn judge(
         &self,
         verdict: Verdict,
-        retries: u32,
+        evidence: Evidence,
         counted: Option<Rejection>,
     ) -> Option<(Decision, Rejection)> {
-        let is_type_conflict = verdict == Verdict::TypeConflict;
-        let rejection = counted.or(is_type_conflict.then_some(Rejection {
-            suspect: Suspect::Record,
-            retries,
-            alike: 0,
-        }))?;
+        let rejection = match evidence {
+            Evidence::RejectedAgain(retries) => Rejection {
+                suspect: Suspect::Record,
+                retries,
+                alike: 0,
+            },
+            _ => counted?,
+        };
         let may_be_race =
-            is_type_conflict && retries < TYPE_CONFLICT_RETRIES.min(self.policy.retries);
+            verdict == Verdict::MappingConflict && rejection.retries < MAPPING_CONFLICT_RETRIES;
         match self.policy.judge(rejection) {
             Decision::Skip if may_be_race => Some((Decision::Retry, rejection)),
             decision => Some((decision, rejection)),
@@ -125,7 +140,7 @@ impl Rejections {
                         },
                     );
                 }
-                Evidence::None => {}
+                Evidence::RejectedAgain(_) | Evidence::None => {}
             }
         }
         if rejections.is_empty() {

@@ -41,6 +41,13 @@ const DOCUMENT_REASONS: &[&str] = &[
     "startoffset must be",
 ];
 
+/// Parts of its reason that mean [`Verdict::MappingConflict`].
+const MAPPING_CONFLICTS: &[&str] = &[
+    "cannot be changed from type",
+    "cannot change object mapping from",
+    "conflicts with existing mapper",
+];
+
 #[derive(Deserialize)]
 struct BulkAnswer {
     items: Vec<AnswerItem>,
@@ -83,9 +90,9 @@ pub enum Verdict {
     Blocked,
     /// The index lacks something that its owner can provide, such as a higher field limit.
     IndexFault,
-    /// Dynamic mapping has inferred two types for a new field. If one came from a concurrent request, a retry is parsed
-    /// with the type that won, and can succeed. If both came from this document, it is bad.
-    TypeConflict,
+    /// A new field has two mappings. If one came from a concurrent request, a retry is parsed with the one that won, and
+    /// can succeed. If dynamic mapping has inferred both from this document, it is bad.
+    MappingConflict,
     Bad,
     /// It is not known to be about the document, and no repetition helps.
     Never,
@@ -145,9 +152,10 @@ pub fn index_state(status: u16, kind: &str, reason: &str) -> Option<Verdict> {
 }
 
 impl ItemError {
-    fn is_type_conflict(&self) -> bool {
+    fn is_mapping_conflict(&self) -> bool {
         let reason = self.reason.as_deref().unwrap_or_default();
-        self.kind == "illegal_argument_exception" && reason.contains("cannot be changed from type")
+        self.kind == "illegal_argument_exception"
+            && MAPPING_CONFLICTS.iter().any(|part| reason.contains(part))
     }
 
     fn is_about_document(&self) -> bool {
@@ -180,7 +188,7 @@ impl ItemResult {
             404 if kind.is_empty() => Verdict::Written,
             400 | 403 if passes(kind) => Verdict::Again,
             408 | 409 | 429 | 500.. => Verdict::Again,
-            400 if error.is_some_and(ItemError::is_type_conflict) => Verdict::TypeConflict,
+            400 if error.is_some_and(ItemError::is_mapping_conflict) => Verdict::MappingConflict,
             400 if error.is_some_and(ItemError::is_about_document) => Verdict::Bad,
             413 => Verdict::Bad,
             _ => Verdict::Never,
@@ -271,7 +279,25 @@ mod tests {
                 400,
                 illegal,
                 "mapper [n] cannot be changed from type [long] to [text]",
-                Verdict::TypeConflict,
+                Verdict::MappingConflict,
+            ),
+            (
+                400,
+                illegal,
+                "Mapper for [f] conflicts with existing mapper:\n\tCannot update parameter [format]",
+                Verdict::MappingConflict,
+            ),
+            (
+                400,
+                illegal,
+                "cannot change object mapping from nested to non-nested",
+                Verdict::MappingConflict,
+            ),
+            (
+                400,
+                illegal,
+                "can't merge a non object mapping [f] with an object mapping",
+                Verdict::Bad,
             ),
             (
                 400,

@@ -284,7 +284,7 @@ async fn a_reset_restores_a_document_that_an_older_record_has_replaced() {
 }
 
 const FIELD_LIMIT: &str = "Limit of total fields [9] has been exceeded";
-const TYPE_CONFLICT: &str = "mapper [n] cannot be changed from type [float] to [long]";
+const MAPPING_CONFLICT: &str = "mapper [n] cannot be changed from type [float] to [long]";
 
 /// A world whose index rejects the negative numbers.
 async fn rejecting(reason: &'static str, limit: &str, numbers: &[i64]) -> World {
@@ -307,9 +307,9 @@ async fn a_fault_of_the_index_is_retried_until_it_is_repaired() {
         ("failed to parse", "0", &[-1, -2, -3, -4], 4),
         (FIELD_LIMIT, "3", &[1, -2, 3], 0),
         (FIELD_LIMIT, "0", &[1, -2, 3], 1),
-        (TYPE_CONFLICT, "2", &[-1, 2, -3, 4], 2),
-        (TYPE_CONFLICT, "2", &[-1, -2, 3], 0),
-        (TYPE_CONFLICT, "0", &[-1, -2, 3], 2),
+        (MAPPING_CONFLICT, "2", &[-1, 2, -3, 4], 2),
+        (MAPPING_CONFLICT, "2", &[-1, -2, 3], 0),
+        (MAPPING_CONFLICT, "0", &[-1, -2, 3], 2),
     ] {
         let mut world = rejecting(reason, limit, numbers).await;
         world.open(0);
@@ -326,17 +326,11 @@ async fn a_fault_of_the_index_is_retried_until_it_is_repaired() {
 }
 
 #[tokio::test]
-async fn a_type_conflict_is_retried_at_most_three_times() {
+async fn a_mapping_conflict_is_retried_three_times_whatever_max_retries_is() {
     // The server rejects the document in its first `rejections` requests.
-    for (max_retries, rejections, requests, skipped) in [
-        ("10", 1, 2, 0),
-        ("10", 3, 4, 0),
-        ("10", 4, 4, 1),
-        ("1", 4, 2, 1),
-        ("0", 4, 1, 1),
-    ] {
-        let mut world = rejecting(TYPE_CONFLICT, "100", &[-1]).await;
-        world.props.insert("max.retries".into(), max_retries.into());
+    for (rejections, requests, skipped) in [(1, 2, 0), (3, 4, 0), (4, 4, 1)] {
+        let mut world = rejecting(MAPPING_CONFLICT, "100", &[-1]).await;
+        world.props.insert("max.retries".into(), "0".into());
         world.open(0);
         world.read(1);
         world.settle_within(rejections).await.unwrap();
@@ -346,9 +340,20 @@ async fn a_type_conflict_is_retried_at_most_three_times() {
         assert_eq!(
             (sent, world.bad, world.stored().len()),
             (requests, skipped, 1 - skipped),
-            "{max_retries} {rejections}"
+            "{rejections}"
         );
     }
+}
+
+#[tokio::test]
+async fn scattered_mapping_conflicts_that_turn_out_bad_are_skipped() {
+    let mut world = rejecting(MAPPING_CONFLICT, "2", &[-1, 2, -3, 4]).await;
+    world.open(0);
+    world.read(usize::MAX);
+    world.settle_within(1).await.unwrap();
+    world.index.lock().unwrap().rejection = Some("failed to parse");
+    world.settle_within(8).await.unwrap();
+    assert_eq!((world.bad, world.stored().len()), (2, 2));
 }
 
 #[tokio::test]
